@@ -1,17 +1,13 @@
 //! Passes the interactions that no process can get to [`WaitingCommands`], and sends them to the next process.
 
-use std::sync::Arc;
-
 use tokio::time::Instant;
 
 use super::{
     Delivery, WaitingEvent,
-    entry::{Entry, EntryKind, Stage},
-    queue::EventQueue,
-    send::ReaderId,
+    queue::ReaderId,
     shard::{Run, ShardBacklog},
 };
-use crate::held::{HELD_BEFORE, HeldCommands, Offer, WaitingCommand, WaitingCommands};
+use crate::held::{HeldCommands, Offer, WaitingCommand, WaitingCommands};
 use apolo_base::model::{BotShard, Checkpoint, GuildId};
 use apolo_discord::gateway::EventName;
 
@@ -28,16 +24,10 @@ impl ShardBacklog {
         }
         let (total, place) = (self.total, (self.shard, self.shards));
         let index_of = |guild: Option<GuildId>| BotShard::of_event(total, guild, place).index;
-        let is_served = |queue: &EventQueue| {
-            queue.reader.as_ref().is_some_and(|it| it.is_started) && is_connected(queue.bot_shard)
-        };
         let commands = self.commands.get_or_insert_with(|| WaitingCommands::new(held.clone(), now));
         for queue in self.queues.values_mut() {
-            // A hung process is away only once it is given up, or no command would be held during its restart.
-            if is_served(queue) || queue.is_claimed && is_connected(queue.bot_shard) {
-                queue.served_at = now;
-            }
-            if !is_served(queue) && now < queue.served_at + commands.within() {
+            let since = queue.unserved_since(is_connected(queue.bot_shard()), now);
+            if since.is_some_and(|since| now < since + commands.within()) {
                 // Those after the first young one are not read.
                 let mut is_due = true;
                 // After a pause of this node, some are too old by now. They must still be counted.
@@ -51,11 +41,10 @@ impl ShardBacklog {
         let queues = &self.queues;
         let claim_of = |guild| {
             let queue = &queues[&index_of(guild)];
-            (queue.last_claim, is_served(queue))
+            (queue.last_claim(), queue.has_begun() && is_connected(queue.bot_shard()))
         };
         for WaitingCommand { position, guild, raw, at } in commands.follow(claim_of, now) {
-            let Some(reader) = &queues[&index_of(guild)].reader else { continue };
-            (reader.sink)(Delivery::Held(WaitingEvent {
+            queues[&index_of(guild)].tell_reader(Delivery::Held(WaitingEvent {
                 position,
                 name: EventName::new("INTERACTION_CREATE"),
                 guild,
@@ -89,15 +78,10 @@ impl ShardBacklog {
         events: &[Checkpoint],
     ) {
         let Some(queue) = self.queue(bot_shard) else { return };
-        let Some(reader) = queue.reader.as_mut().filter(|it| it.id == id) else { return };
-        reader.is_started = false;
-        for position in events {
-            let at = queue.entries.binary_search_by_key(position, |it| it.position);
-            if let Some(at) = at.ok().filter(|at| queue.entries[*at].stage == Stage::Sent) {
-                queue.entries[at].stage = Stage::Waiting;
-            }
+        if !queue.give_back(id, events) {
+            return;
         }
-        let claim = queue.last_claim;
+        let claim = queue.last_claim();
         if let Some(commands) = &mut self.commands {
             events.iter().for_each(|position| commands.take_back(*position, claim));
         }
@@ -109,29 +93,5 @@ impl ShardBacklog {
         guilds
             .map(|guild| BotShard::of_event(self.total, guild, (self.shard, self.shards)))
             .collect()
-    }
-}
-
-impl EventQueue {
-    /// Offers each interaction that no process has had, and that was young enough at `since`. After `None`, it is offered
-    /// again the next time.
-    fn offer(&mut self, since: Instant, mut take: impl FnMut(WaitingCommand) -> Option<Offer>) {
-        let from = self.entries.partition_point(|it| since >= it.at + HELD_BEFORE);
-        for index in from..self.entries.len() {
-            let entry = &mut self.entries[index];
-            let Entry { position, guild, at, kind, stage, .. } = *entry;
-            let is_unsent = (kind, stage) == (EntryKind::Interaction, Stage::Waiting);
-            let raw = entry.raw.as_ref().filter(|_| is_unsent && entry.may_be_held).map(Arc::clone);
-            match raw.and_then(|raw| take(WaitingCommand { position, guild, raw, at })) {
-                Some(Offer::Taken) => {
-                    // So the next owner skips it.
-                    entry.stage = Stage::Sent;
-                    self.close(index);
-                }
-                Some(Offer::Declined) => entry.may_be_held = false,
-                None => {}
-            }
-        }
-        self.pop_closed();
     }
 }

@@ -31,8 +31,7 @@ impl ShardBacklog {
     /// unwritten ones until the cluster knows that they may be lost.
     pub(super) fn checkpoint(&self) -> Sequence {
         let session = self.taken.session;
-        let unnoted = self.queues.values().filter(|queue| !queue.is_noted);
-        let unwritten = unnoted.filter_map(|queue| queue.waits_at(session, queue.written));
+        let unwritten = self.queues.values().filter_map(|queue| queue.unnoted_after(session));
         let replayed = self.before_last(self.kept.buffer.half()).max(self.named());
         let checkpoint = self.oldest().max(unwritten.fold(replayed, Sequence::min));
         // A stopping shard commits its note itself, and a RESUME before a named event would cost the session.
@@ -49,14 +48,9 @@ impl ShardBacklog {
         let far = Checkpoint { sequence: far, ..self.taken };
         let (mut behind, held) = (Vec::new(), self.held_for());
         for queue in self.queues.values_mut() {
-            let unwritten = queue.after(queue.written);
-            let held = held.iter().filter(|it| **it == queue.bot_shard).count();
-            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.owes_guilds() {
-                let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
-                let lost = lost.filter(|entry| entry.is_open()).count() + held;
-                behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));
-            } else {
-                queue.is_noted = false;
+            let held = held.iter().filter(|it| **it == queue.bot_shard()).count();
+            if let Some(lost) = queue.note(counted, far, held) {
+                behind.push((queue.bot_shard(), u32::try_from(lost).unwrap_or(u32::MAX)));
             }
         }
         (!behind.is_empty()).then_some(BacklogNote { counted, behind })
@@ -65,7 +59,9 @@ impl ShardBacklog {
     /// The cluster has committed this note.
     pub(super) fn noted(&mut self, note: &BacklogNote) {
         for (bot_shard, _) in &note.behind {
-            self.queue(*bot_shard).into_iter().for_each(|queue| queue.is_noted = true);
+            if let Some(queue) = self.queue(*bot_shard) {
+                queue.noted();
+            }
         }
     }
 
@@ -87,10 +83,10 @@ impl ShardBacklog {
             // If the total has changed since, the first bot shard gets the blame.
             let mut queues = self.queues.values_mut();
             let is_known = bot_shard.total == self.total;
-            let Some(queue) = queues.find(|it| !is_known || it.bot_shard == *bot_shard) else {
+            let Some(queue) = queues.find(|it| !is_known || it.bot_shard() == *bot_shard) else {
                 continue;
             };
-            queue.gap = Some(self.taken);
+            queue.inherit_gap(self.taken);
             if !is_loser(*events) {
                 continue;
             }

@@ -20,15 +20,12 @@
 
 mod entry;
 mod feed;
-mod former;
 mod held;
 mod kept;
 mod marks;
 mod message;
-mod opening;
 mod queue;
 mod repeats;
-mod send;
 mod shard;
 mod subscription;
 #[cfg(test)]
@@ -39,11 +36,11 @@ pub(crate) use feed::{BacklogFeed, BacklogLimits};
 pub(crate) use kept::KeptByDiscord;
 pub use marks::SentMarks;
 pub use message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
-pub(crate) use opening::Opening;
-pub use opening::SubscribeRefusal;
 pub use queue::DropReason;
+pub(crate) use queue::Opening;
+pub(crate) use queue::Sink;
+pub use queue::SubscribeRefusal;
 pub use repeats::WithoutRepeats;
-pub(crate) use send::Sink;
 pub(crate) use shard::BacklogFlow;
 pub use subscription::Subscription;
 
@@ -73,6 +70,7 @@ use apolo_consensus::state::{
 };
 use apolo_discord::gateway::Interactions;
 use marks::SentMark;
+use queue::UnreportedDrops;
 use shard::{Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
@@ -300,11 +298,11 @@ impl Backlogs {
         let shards = self.shards().clone();
         shards.values().all(|shared| {
             let backlog = shared.lock();
-            let queues = || backlog.queues.values().filter(|it| !it.entries.is_empty());
+            let queues = || backlog.queues.values().filter(|it| it.events() > 0);
             backlog.run == Run::Running
                 && backlog.commands.as_ref().is_none_or(WaitingCommands::is_empty)
-                && queues().all(|queue| queue.reader.as_ref().is_some_and(|it| it.is_started))
-                && queues().map(|it| it.entries.len()).sum::<usize>() <= CALM_EVENTS_MAX
+                && queues().all(|queue| queue.has_begun())
+                && queues().map(|it| it.events()).sum::<usize>() <= CALM_EVENTS_MAX
         })
     }
 
@@ -350,10 +348,10 @@ impl Backlogs {
         for shared in shards.values() {
             let backlog = shared.lock();
             for queue in backlog.queues.values().filter(|_| backlog.is_serving) {
-                let status = all.entry(queue.bot_shard).or_default();
-                status.events += queue.entries.len() as u64;
-                status.bytes += queue.bytes as u64;
-                status.oldest = status.oldest.max(queue.entries.front().map(|it| now - it.at));
+                let status = all.entry(queue.bot_shard()).or_default();
+                status.events += queue.events() as u64;
+                status.bytes += queue.bytes() as u64;
+                status.oldest = status.oldest.max(queue.oldest().map(|(_, at)| now - at));
             }
         }
         for (bot_shard, dropped) in &self.dropped().sums {
@@ -408,11 +406,12 @@ impl Backlogs {
 
     fn collect_dropped(&self, backlog: &mut ShardBacklog) {
         for queue in backlog.queues.values_mut() {
-            for (reason, events) in queue.dropped.drain(..) {
-                self.count_dropped(queue.bot_shard, reason, events);
+            let UnreportedDrops { counts, maybe_answered } = queue.take_dropped();
+            for (reason, events) in counts {
+                self.count_dropped(queue.bot_shard(), reason, events);
             }
-            for (reason, id) in queue.maybe_answered.drain(..) {
-                self.count_unless_answered(queue.bot_shard, reason, id);
+            for (reason, id) in maybe_answered {
+                self.count_unless_answered(queue.bot_shard(), reason, id);
             }
         }
     }

@@ -10,15 +10,13 @@ use tokio::time::Instant;
 use super::{
     Acknowledgement, Arrival, Delivery, Needs, Opening, Subscribe, SubscribeRefusal,
     entry::{Entry, EntryKind, Stage, routing_guild},
-    former::FormerProcess,
     kept::KeptByDiscord,
-    queue::{DropReason, EventQueue},
-    send::{ReaderId, Sink},
+    queue::{DropReason, EventQueue, FormerProcess, ReaderId, Sink},
 };
 use crate::bot::Event;
 use crate::held::WaitingCommands;
 use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
-use apolo_consensus::state::claims::{BacklogNote, ClaimStatus, Claims};
+use apolo_consensus::state::claims::{BacklogNote, Claims};
 use apolo_discord::guilds::{Availability, availability, named_by_ready};
 
 /// How many of the last events a backlog remembers, so that the next owner can skip the handled ones among them. That is
@@ -28,14 +26,8 @@ pub(super) const RECENT_MAX: usize = 2_048;
 /// How long events wait for a bot shard without a claim. Hardly any is of use after that.
 const UNCLAIMED_FOR: Duration = Duration::from_mins(10);
 
-/// How long a process that reads nothing may keep a full backlog waiting.
-const BLOCKS_FOR: Duration = Duration::from_secs(10);
-
 /// How long a stopping shard waits for a process that reads nothing.
 const STOP_WAITS_FOR: Duration = Duration::from_secs(3);
-
-/// A process acknowledges an event within some two seconds. One that takes this long is behind.
-const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// Whether the processes get a backlog's events, from the best case to the worst.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -198,8 +190,10 @@ impl ShardBacklog {
         acknowledgement: &Acknowledgement,
         now: Instant,
     ) {
-        self.commands.iter_mut().for_each(|it| it.handled(&acknowledgement.singles));
-        if let Some(former) = self.former.iter_mut().find(|it| it.reader.id == id) {
+        if let Some(commands) = &mut self.commands {
+            commands.handled(&acknowledgement.singles);
+        }
+        if let Some(former) = self.former.iter_mut().find(|it| it.id() == id) {
             former.acknowledge(acknowledgement, &mut self.queues, now);
             former.lend(&mut self.queues, now);
         } else if let Some(queue) = self.queue(bot_shard) {
@@ -261,18 +255,16 @@ impl ShardBacklog {
             self.forbid_repeats(replayed);
             self.note_replay(replayed);
         }
-        self.queues.values_mut().for_each(|queue| queue.is_paused = self.run == Run::Paused);
+        if self.run == Run::Paused {
+            self.queues.values_mut().for_each(EventQueue::pause);
+        }
         let mut entries = Vec::new();
         for mut queue in before.into_values() {
             queue.end_reader(Delivery::Ended);
             let place = (self.shard, self.shards);
             self.former.extend(FormerProcess::take_from(&mut queue, place, total, now));
-            self.handled_before.push((queue.bot_shard, queue.handled));
-            entries.extend(queue.entries);
-            if let Some(first) = self.queues.values_mut().next() {
-                first.dropped.extend(queue.dropped);
-                first.maybe_answered.extend(queue.maybe_answered);
-            }
+            self.handled_before.push((queue.bot_shard(), queue.handled()));
+            entries.extend(queue.dissolve(self.queues.values_mut().next()));
         }
         entries.sort_by_key(|entry| entry.position);
         entries.dedup_by_key(|entry| entry.position);
@@ -290,9 +282,9 @@ impl ShardBacklog {
         let is_other = bot_shard.total != self.total;
         // After a failover, Discord still has to repeat what a process has got. That is not sent again, so the guilds
         // must contain it.
-        let own = self.queues.values().filter(|it| is_other || it.bot_shard == bot_shard);
+        let own = self.queues.values().filter(|it| is_other || it.bot_shard() == bot_shard);
         let before = self.handled_before.iter().map(|(_, handled)| *handled);
-        let handled = own.map(|queue| queue.handled).chain(before).max().unwrap_or_default();
+        let handled = own.map(|queue| queue.handled()).chain(before).max().unwrap_or_default();
         let passed = self.shows_guilds_from.max(handled).max(subscribe.written);
         let passed = passed.max(self.replayed().unwrap_or_default());
         let is_early = subscribe.needs != Needs::Nothing && self.taken < passed;
@@ -317,7 +309,7 @@ impl ShardBacklog {
 
     /// The queue of a bot shard, unless the total has changed.
     pub(super) fn queue(&mut self, bot_shard: BotShard) -> Option<&mut EventQueue> {
-        self.queues.get_mut(&bot_shard.index).filter(|queue| queue.bot_shard == bot_shard)
+        self.queues.get_mut(&bot_shard.index).filter(|queue| queue.bot_shard() == bot_shard)
     }
 
     /// Follows the committed claims, which may be older than a subscription, and the time.
@@ -328,25 +320,13 @@ impl ShardBacklog {
             self.change_total(total, now);
         }
         self.newest_claim = self.newest_claim.max(newest);
-        for queue in self.queues.values_mut() {
-            let claim = claims.of(queue.bot_shard);
-            queue.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
-            queue.committed_claim = claim.map_or(queue.committed_claim, |claim| claim.epoch);
-            let is_over = claim.is_some_and(|claim| {
-                claim.epoch > queue.last_claim
-                    || claim.epoch == queue.last_claim && claim.status == ClaimStatus::Lost
-            });
-            if is_over {
-                queue.lose_reader(Delivery::Ended);
-            }
-            queue.send(now);
-        }
+        self.queues.values_mut().for_each(|queue| queue.follow(claims, now));
         self.end_former(|former| former.blocks(now), now);
         self.lend(now);
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.queues.values().map(|queue| queue.bytes).sum()
+        self.queues.values().map(|queue| queue.bytes()).sum()
     }
 
     /// Drops events where that is needed and allowed. `limit` maps the backlog's current size to its maximum, in bytes.
@@ -354,16 +334,13 @@ impl ShardBacklog {
     pub(super) fn make_room(&mut self, limit: impl Fn(usize) -> usize, now: Instant) -> bool {
         let mut bytes = self.bytes();
         if bytes >= limit(bytes) {
-            let blocks =
-                |it: &&mut EventQueue| it.is_held() && it.bytes > 0 && now >= it.heard + BLOCKS_FOR;
-            self.queues.values_mut().filter(blocks).for_each(EventQueue::overrun);
+            self.queues.values_mut().filter(|it| it.blocks(now)).for_each(EventQueue::overrun);
         }
         let mut free: Vec<_> =
-            self.queues.values_mut().filter(|it| it.bytes > 0 && !it.is_held()).collect();
-        let mut free_bytes: usize = free.iter().map(|queue| queue.bytes).sum();
-        let oldest = |queue: &EventQueue| queue.entries.front().map(|it| (it.position, it.at));
+            self.queues.values_mut().filter(|it| it.bytes() > 0 && !it.is_held()).collect();
+        let mut free_bytes: usize = free.iter().map(|queue| queue.bytes()).sum();
         while let Some(((_, at), queue)) =
-            free.iter_mut().filter_map(|it| Some((oldest(it)?, it))).min_by_key(|(it, _)| *it)
+            free.iter_mut().filter_map(|it| Some((it.oldest()?, it))).min_by_key(|(it, _)| *it)
         {
             let reason = if bytes >= limit(bytes) || free_bytes > limit(bytes) / 2 {
                 DropReason::Size
@@ -372,10 +349,10 @@ impl ShardBacklog {
             } else {
                 break;
             };
-            let before = queue.bytes;
+            let before = queue.bytes();
             queue.drop_oldest(reason);
             (bytes, free_bytes) =
-                (bytes - (before - queue.bytes), free_bytes - (before - queue.bytes));
+                (bytes - (before - queue.bytes()), free_bytes - (before - queue.bytes()));
         }
         bytes < limit(bytes)
     }
@@ -409,7 +386,7 @@ impl ShardBacklog {
     pub(super) fn pause(&mut self) {
         if self.run == Run::Running {
             self.run = Run::Paused;
-            self.queues.values_mut().for_each(|queue| queue.is_paused = true);
+            self.queues.values_mut().for_each(EventQueue::pause);
         }
     }
 
@@ -418,11 +395,7 @@ impl ShardBacklog {
         if self.run == Run::Paused {
             self.run = Run::Running;
         }
-        for queue in self.queues.values_mut() {
-            (queue.is_paused, queue.heard) = (false, now);
-            queue.send(now);
-            queue.send_interactions(0, now);
-        }
+        self.queues.values_mut().for_each(|queue| queue.resume(now));
     }
 
     /// Asks the processes to acknowledge at once, because the shard stops.
@@ -432,8 +405,7 @@ impl ShardBacklog {
     }
 
     pub(super) fn tell_readers(&self, delivery: &Delivery) {
-        let readers = self.queues.values().filter_map(|queue| queue.reader.as_ref());
-        readers.for_each(|reader| (reader.sink)(delivery.clone()));
+        self.queues.values().for_each(|queue| queue.tell_reader(delivery.clone()));
     }
 
     /// Whether another shard could take over from this one.
@@ -441,19 +413,7 @@ impl ShardBacklog {
         if !self.former.is_empty() {
             return BacklogFlow::Stuck;
         }
-        let flow = |queue: &EventQueue| {
-            let is_reading = queue.reader.as_ref().map(|reader| reader.is_started);
-            let lacks_guilds = is_reading == Some(false) || queue.is_claimed && queue.gap.is_some();
-            match queue.entries.front() {
-                _ if lacks_guilds || queue.predecessor.is_some() => BacklogFlow::Stuck,
-                None => BacklogFlow::Empty,
-                Some(oldest) if is_reading.is_none() || now >= oldest.at + STUCK_AFTER => {
-                    BacklogFlow::Stuck
-                }
-                Some(_) => BacklogFlow::Flowing,
-            }
-        };
-        self.queues.values().map(flow).max().unwrap_or(BacklogFlow::Empty)
+        self.queues.values().map(|queue| queue.flow(now)).max().unwrap_or(BacklogFlow::Empty)
     }
 
     /// Returns whether a stopping shard has nothing more to wait for. From then on it sends nothing, not even to a process
@@ -468,12 +428,7 @@ impl ShardBacklog {
     }
 
     fn is_settled(&self, now: Instant) -> bool {
-        let waiting = || self.queues.values().filter(|queue| !queue.entries.is_empty());
-        let read = waiting().filter(|it| it.reader.as_ref().is_some_and(|it| it.is_started));
-        let lent = waiting().filter_map(|queue| {
-            queue.predecessor.as_ref().filter(|_| queue.entries.iter().any(Entry::is_lent))
-        });
-        let heard = read.map(|it| it.heard).chain(lent.map(|it| it.heard));
+        let heard = self.queues.values().filter_map(EventQueue::owes_since);
         let mut heard = heard.chain(self.former.iter().filter_map(FormerProcess::owes_since));
         heard.all(|heard| now >= heard + STOP_WAITS_FOR)
     }
@@ -505,7 +460,7 @@ impl ShardBacklog {
     pub(super) fn free(&mut self, now: Instant) {
         self.run = Run::Freed;
         self.end(now);
-        self.queues.values_mut().for_each(|it| (it.entries, it.bytes) = (VecDeque::new(), 0));
+        self.queues.values_mut().for_each(EventQueue::free);
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{
     Acknowledgement, SharedBacklog,
     queue::EventQueue,
-    send::{Reader, ReaderId, Sink},
+    queue::{ReaderId, Sink},
 };
 use apolo_base::model::{BotShard, Checkpoint, ShardId};
 use apolo_discord::gateway::Intents;
@@ -30,9 +30,7 @@ impl Subscription {
 
     /// The process gets its guilds from an incomplete copy, and so can't resume until it has got them anew.
     pub fn note_incomplete_guilds(&self) {
-        self.change(|queue, _| {
-            queue.got_incomplete_guilds |= queue.reader.as_ref().is_some_and(|it| it.id == self.id);
-        });
+        self.change(|queue, _| queue.note_incomplete_guilds(self.id));
     }
 
     /// The process gets no more events, and has not got these interactions.
@@ -55,7 +53,7 @@ impl Subscription {
         let sink = self.shared.marking(sink);
         self.change(|queue, now| {
             if let Some(reader) = queue.release(self.id, self.shard, false) {
-                queue.assist(Reader { sink, ..reader }, intents, now);
+                queue.assist(reader.with_sink(sink), intents, now);
             }
         });
     }
@@ -63,9 +61,7 @@ impl Subscription {
     /// The process that has handed over gets no more events.
     pub fn relieve(&self) {
         self.change(|queue, _| queue.relieve(self.id));
-        if let Some(former) =
-            self.shared.lock().former.iter_mut().find(|it| it.reader.id == self.id)
-        {
+        if let Some(former) = self.shared.lock().former.iter_mut().find(|it| it.id() == self.id) {
             former.relieve();
         }
     }
@@ -83,6 +79,6 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.change(|queue, now| queue.leave(self.id, now));
-        self.shared.lock().end_former(|it| it.reader.id == self.id, Instant::now());
+        self.shared.lock().end_former(|it| it.id() == self.id, Instant::now());
     }
 }

@@ -78,14 +78,16 @@ fn the_events_since_the_last_note_are_all_counted_even_if_they_do_not_divide_eve
 
     let next = Rig::after(25, Some(&BacklogNote { counted: at(20), behind }));
 
-    let lost = [0, 1].map(|index| next.backlog.queues[&index].dropped.clone());
+    let lost = [0, 1].map(|index| next.backlog.queues[&index].dropped().counts.clone());
     assert_eq!(lost, [12, 13].map(|events| [(DropReason::Moved, events)]));
 }
 
 #[test]
 fn a_new_owner_counts_the_events_up_to_the_checkpoint_whether_the_note_is_older_or_newer() {
     let note = BacklogNote { counted: at(3_000), behind: vec![(bot_shard(0), 2_900)] };
-    let lost = |checkpoint| Rig::after(checkpoint, Some(&note)).backlog.queues[&0].dropped.clone();
+    let lost = |checkpoint| {
+        Rig::after(checkpoint, Some(&note)).backlog.queues[&0].dropped().counts.clone()
+    };
 
     assert_eq!(lost(3_400), [(DropReason::Moved, 3_300)]);
     assert_eq!(lost(2_600), [(DropReason::Moved, 2_500)]);

@@ -26,7 +26,7 @@ struct Rig {
 /// A subscription, and what it was sent.
 struct Process {
     bot_shard: BotShard,
-    id: send::ReaderId,
+    id: queue::ReaderId,
     opening: Opening,
     deliveries: mpsc::Receiver<Delivery>,
 }
@@ -142,8 +142,8 @@ impl Rig {
     fn dropped(&self) -> Vec<(DropReason, u64)> {
         let queues = || self.backlog.queues.values();
         let interactions =
-            queues().flat_map(|it| &it.maybe_answered).map(|(reason, _)| (*reason, 1));
-        queues().flat_map(|queue| queue.dropped.clone()).chain(interactions).collect()
+            queues().flat_map(|it| &it.dropped().maybe_answered).map(|(reason, _)| (*reason, 1));
+        queues().flat_map(|queue| queue.dropped().counts.clone()).chain(interactions).collect()
     }
 }
 

@@ -107,7 +107,7 @@ fn a_crash_during_a_failover_costs_only_what_the_entry_node_has_written() {
 #[test]
 fn the_late_report_of_a_replaced_claim_saves_none_of_the_replay() {
     let mut rig = resumed();
-    rig.backlog.queue(bot_shard(0)).unwrap().committed_claim = epoch(6);
+    rig.backlog.queue(bot_shard(0)).unwrap().set_committed_claim(epoch(6));
     let replaced = rig.subscribe((0, 5), Needs::Nothing, 12).unwrap();
     crash(&mut rig, &replaced);
 

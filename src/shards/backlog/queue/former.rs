@@ -12,10 +12,12 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
+    DropReason, EventQueue,
+    send::{Predecessor, Reader, ReaderId},
+};
+use crate::backlog::{
     Acknowledgement, Delivery,
     entry::{Entry, EntryKind, Stage},
-    queue::{DropReason, EventQueue},
-    send::{Predecessor, Reader},
 };
 use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
 use apolo_discord::gateway::Intents;
@@ -28,11 +30,11 @@ type Queues = BTreeMap<u32, EventQueue>;
 
 /// The subscription of a process with the former number of bot shards.
 #[derive(Debug)]
-pub(super) struct FormerProcess {
+pub(in crate::backlog) struct FormerProcess {
     bot_shard: BotShard,
     /// The shard, and the cluster's number of shards.
     place: (ShardId, ShardTotal),
-    pub(super) reader: Reader,
+    reader: Reader,
     intents: Intents,
     /// The queues that it still borrows from, each with the last event that was looked at.
     sources: BTreeMap<u32, Checkpoint>,
@@ -46,7 +48,7 @@ pub(super) struct FormerProcess {
 
 impl FormerProcess {
     /// Takes the predecessor from a queue whose events are about to be divided among `total` bot shards.
-    pub(super) fn take_from(
+    pub(in crate::backlog) fn take_from(
         queue: &mut EventQueue,
         place: (ShardId, ShardTotal),
         total: ShardTotal,
@@ -62,14 +64,18 @@ impl FormerProcess {
         Some(Self { bot_shard, place, reader, intents, sources, lent, changed, heard: now })
     }
 
+    pub(in crate::backlog) const fn id(&self) -> ReaderId {
+        self.reader.id
+    }
+
     /// Sends as many events as the window allows. Relieves the process once all its guilds have new ones.
-    pub(super) fn lend(&mut self, queues: &mut Queues, now: Instant) {
+    pub(in crate::backlog) fn lend(&mut self, queues: &mut Queues, now: Instant) {
         let Self { bot_shard, place, reader, intents, sources, lent, changed, heard } = self;
         if lent.is_empty() {
             *heard = now;
         }
         sources.retain(|index, seen| {
-            let Some(queue) = queues.get_mut(index).filter(|it| !has_begun(it)) else {
+            let Some(queue) = queues.get_mut(index).filter(|it| !it.has_begun()) else {
                 return false;
             };
             let (from, is_shown) = (queue.after(*seen), is_shown(queue));
@@ -98,14 +104,14 @@ impl FormerProcess {
     }
 
     /// Lends it no more events, and asks it to acknowledge those that it has.
-    pub(super) fn relieve(&mut self) {
+    pub(in crate::backlog) fn relieve(&mut self) {
         if std::mem::take(&mut self.reader.is_started) {
             (self.reader.sink)(Delivery::Relieved);
         }
     }
 
     /// Only single events count, because the queues also have those of other former processes.
-    pub(super) fn acknowledge(
+    pub(in crate::backlog) fn acknowledge(
         &mut self,
         acknowledgement: &Acknowledgement,
         queues: &mut Queues,
@@ -125,18 +131,18 @@ impl FormerProcess {
     }
 
     /// Since when it has had events without acknowledging any.
-    pub(super) fn owes_since(&self) -> Option<Instant> {
+    pub(in crate::backlog) fn owes_since(&self) -> Option<Instant> {
         (!self.lent.is_empty()).then_some(self.heard)
     }
 
     /// Whether it hangs with an event that a new process waits behind.
-    pub(super) fn blocks(&self, now: Instant) -> bool {
+    pub(in crate::backlog) fn blocks(&self, now: Instant) -> bool {
         now >= self.heard + BLOCKS_FOR
             && self.lent.values().any(|it| !self.sources.contains_key(it))
     }
 
     /// Ends the subscription, and takes back the events that the process has not acknowledged.
-    pub(super) fn end(self, queues: &mut Queues, now: Instant) {
+    pub(in crate::backlog) fn end(self, queues: &mut Queues, now: Instant) {
         (self.reader.sink)(Delivery::Ended);
         for (position, index) in self.lent {
             let Some(queue) = queues.get_mut(&index) else { continue };
@@ -157,10 +163,6 @@ impl FormerProcess {
 /// Whether a new process has been shown the queue's guilds.
 fn is_shown(queue: &EventQueue) -> bool {
     queue.last_claim != Epoch::default()
-}
-
-fn has_begun(queue: &EventQueue) -> bool {
-    queue.reader.as_ref().is_some_and(|reader| reader.is_started)
 }
 
 fn may_have(entry: &Entry, intents: Intents, is_shown: bool, changed: &HashSet<GuildId>) -> bool {

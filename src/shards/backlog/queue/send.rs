@@ -8,10 +8,10 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{
+use super::EventQueue;
+use crate::backlog::{
     Acknowledgement, Delivery, WaitingEvent,
     entry::{EntryKind, Stage},
-    queue::EventQueue,
 };
 use apolo_base::model::{Checkpoint, GuildId, ShardId};
 use apolo_discord::gateway::Intents;
@@ -28,10 +28,10 @@ pub(crate) type Sink = Box<dyn Fn(Delivery) + Send>;
 
 /// Identifies a subscription among those of its shard.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct ReaderId(pub(super) u64);
+pub(in crate::backlog) struct ReaderId(pub(in crate::backlog) u64);
 
 /// A subscription.
-pub(super) struct Reader {
+pub(in crate::backlog) struct Reader {
     pub(super) id: ReaderId,
     pub(super) sink: Sink,
     pub(super) window: i64,
@@ -59,7 +59,7 @@ pub(super) struct Careful {
 /// The subscription of a process that has handed over. Until its successor has its guilds, it handles the events that
 /// change no guild, such as messages and slash commands.
 #[derive(Debug)]
-pub(super) struct Predecessor {
+pub(in crate::backlog) struct Predecessor {
     pub(super) reader: Reader,
     /// Its entry node would drop the events of other intents, which the successor may have asked for.
     pub(super) intents: Intents,
@@ -76,7 +76,11 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    pub(super) fn send(&mut self, event: WaitingEvent) {
+    pub(in crate::backlog) fn with_sink(self, sink: Sink) -> Self {
+        Self { sink, ..self }
+    }
+
+    pub(in crate::backlog) fn send(&mut self, event: WaitingEvent) {
         self.credit -= i64::from(event.bytes());
         (self.sink)(Delivery::Event(event));
     }
@@ -84,7 +88,7 @@ impl Reader {
 
 impl EventQueue {
     /// Sends as many events as the windows allow.
-    pub(super) fn send(&mut self, now: Instant) {
+    pub(in crate::backlog) fn send(&mut self, now: Instant) {
         if self.is_paused {
             return;
         }
@@ -123,7 +127,7 @@ impl EventQueue {
     }
 
     /// Lets the waiting interactions from this index on overtake the other events.
-    pub(super) fn send_interactions(&mut self, from: usize, now: Instant) {
+    pub(in crate::backlog) fn send_interactions(&mut self, from: usize, now: Instant) {
         let Some(reader) = self.reader.as_mut().filter(|it| it.is_started && !self.is_paused)
         else {
             return;
@@ -181,7 +185,7 @@ impl EventQueue {
     }
 
     /// The process has its guilds, and gets events from now on.
-    pub(super) fn start(&mut self, id: ReaderId, now: Instant) {
+    pub(in crate::backlog) fn start(&mut self, id: ReaderId, now: Instant) {
         let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
         (reader.is_started, self.gap, self.heard) = (true, None, now);
         reader.careful.iter_mut().for_each(|careful| careful.since = now);
@@ -194,7 +198,7 @@ impl EventQueue {
     }
 
     /// Lends this predecessor no more events, and asks it to acknowledge those that it has.
-    pub(super) fn relieve(&mut self, id: ReaderId) {
+    pub(in crate::backlog) fn relieve(&mut self, id: ReaderId) {
         let reader = self.predecessor.as_mut().map(|it| &mut it.reader);
         if let Some(reader) = reader.filter(|it| it.id == id && it.is_started) {
             reader.is_started = false;
@@ -203,7 +207,7 @@ impl EventQueue {
     }
 
     /// Takes an acknowledgement. That of a subscription that was replaced still counts.
-    pub(super) fn progress(
+    pub(in crate::backlog) fn progress(
         &mut self,
         id: ReaderId,
         acknowledgement: &Acknowledgement,
@@ -228,7 +232,7 @@ impl EventQueue {
 
     /// Ends a subscription after its last acknowledgement. The entry node has passed on no events besides those that it
     /// has reported, so the others count as never sent.
-    pub(super) fn release(
+    pub(in crate::backlog) fn release(
         &mut self,
         id: ReaderId,
         shard: ShardId,
@@ -250,7 +254,7 @@ impl EventQueue {
     }
 
     /// Lets a released subscription go on as the predecessor of the next one.
-    pub(super) fn assist(&mut self, reader: Reader, intents: Intents, now: Instant) {
+    pub(in crate::backlog) fn assist(&mut self, reader: Reader, intents: Intents, now: Instant) {
         if !reader.is_started {
             return (reader.sink)(Delivery::Ended);
         }
@@ -262,7 +266,7 @@ impl EventQueue {
     }
 
     /// Lets no further event be sent to the present subscriptions.
-    pub(super) fn close_windows(&mut self) {
+    pub(in crate::backlog) fn close_windows(&mut self) {
         let predecessor = self.predecessor.as_mut().map(|it| &mut it.reader);
         for reader in self.reader.iter_mut().chain(predecessor) {
             (reader.window, reader.credit) = (0, 0);
@@ -270,7 +274,7 @@ impl EventQueue {
     }
 
     /// Removes a subscription, of either kind.
-    pub(super) fn leave(&mut self, id: ReaderId, now: Instant) {
+    pub(in crate::backlog) fn leave(&mut self, id: ReaderId, now: Instant) {
         if self.reader.as_ref().is_some_and(|reader| reader.id == id) {
             self.end_reader(Delivery::Ended);
         } else if self.predecessor.as_ref().is_some_and(|it| it.reader.id == id) {
@@ -278,20 +282,20 @@ impl EventQueue {
         }
     }
 
-    pub(super) fn end_reader(&mut self, why: Delivery) {
+    pub(in crate::backlog) fn end_reader(&mut self, why: Delivery) {
         if let Some(reader) = self.reader.take() {
             (reader.sink)(why);
         }
     }
 
     /// Ends the subscription of a process that may never handle the events that were written to it.
-    pub(super) fn lose_reader(&mut self, why: Delivery) {
+    pub(in crate::backlog) fn lose_reader(&mut self, why: Delivery) {
         self.written = Checkpoint::default();
         self.end_reader(why);
     }
 
     /// Takes back the events that the predecessor has not acknowledged.
-    pub(super) fn end_predecessor(&mut self, now: Instant) {
+    pub(in crate::backlog) fn end_predecessor(&mut self, now: Instant) {
         let Some(Predecessor { reader, .. }) = self.predecessor.take() else { return };
         (reader.sink)(Delivery::Ended);
         for at in 0..self.entries.len() {

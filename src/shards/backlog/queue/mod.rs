@@ -1,4 +1,14 @@
 //! The events that one shard has for one bot shard, until they are acknowledged or dropped.
+//!
+//! `opening` begins a subscription, and `send` serves it. `former` lends events to the processes of an earlier total.
+
+mod flow;
+mod former;
+mod held;
+mod notes;
+mod opening;
+mod repeats;
+mod send;
 
 use std::collections::VecDeque;
 
@@ -7,13 +17,18 @@ use tokio::time::Instant;
 use super::{
     Acknowledgement, Delivery,
     entry::{Entry, EntryKind, Stage},
-    repeats::EarlierDelivery,
-    send::{Predecessor, Reader, ReaderId},
     shard::RECENT_MAX,
 };
 use crate::bot::Suspects;
 use apolo_base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
 use apolo_discord::gateway::Interactions;
+pub(super) use former::FormerProcess;
+pub(crate) use opening::Opening;
+pub use opening::SubscribeRefusal;
+use repeats::EarlierDelivery;
+pub(super) use send::ReaderId;
+pub(crate) use send::Sink;
+use send::{Predecessor, Reader};
 
 /// Why events were dropped.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -40,45 +55,50 @@ pub enum DropReason {
 
 #[derive(Debug)]
 pub(super) struct EventQueue {
-    pub(super) bot_shard: BotShard,
+    bot_shard: BotShard,
     /// In order. The first one is open.
-    pub(super) entries: VecDeque<Entry>,
-    pub(super) bytes: usize,
+    entries: VecDeque<Entry>,
+    bytes: usize,
     /// The subscription of the process that has the claim.
-    pub(super) reader: Option<Reader>,
-    pub(super) predecessor: Option<Predecessor>,
+    reader: Option<Reader>,
+    predecessor: Option<Predecessor>,
     /// The claim of the last subscription.
-    pub(super) last_claim: Epoch,
+    last_claim: Epoch,
     /// The latest claim that the state has shown.
-    pub(super) committed_claim: Epoch,
+    committed_claim: Epoch,
     /// The last subscription that has asked for the guilds, or whose claim has got them from an earlier owner.
-    pub(super) last_shown: ReaderId,
+    last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
-    pub(super) handled: Checkpoint,
+    handled: Checkpoint,
     /// The last events that have left the queue unhandled since a process last had its guilds. The next owner must not
     /// skip them, or a process would resume across them.
-    pub(super) missed: VecDeque<Checkpoint>,
+    missed: VecDeque<Checkpoint>,
     /// Events up to this one have been written to a process that is still there.
-    pub(super) written: Checkpoint,
+    written: Checkpoint,
     /// A process that lacks events up to this one needs its guilds anew.
-    pub(super) gap: Option<Checkpoint>,
+    gap: Option<Checkpoint>,
     /// Whether the last subscription has got its guilds from an incomplete copy. Another entry node would not know.
-    pub(super) got_incomplete_guilds: bool,
+    got_incomplete_guilds: bool,
     /// Whether a process has a claim that it may resume.
-    pub(super) is_claimed: bool,
+    is_claimed: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
-    pub(super) is_noted: bool,
+    is_noted: bool,
     /// Whether nothing is sent, because the node has no lease.
-    pub(super) is_paused: bool,
+    is_paused: bool,
     /// When the process last made progress, or had nothing to do.
-    pub(super) heard: Instant,
+    heard: Instant,
     /// When a process last got its events. This is known only under `--hold-commands`.
-    pub(super) served_at: Instant,
-    pub(super) suspects: Suspects,
+    served_at: Instant,
+    suspects: Suspects,
     /// Set under `--repeats off`.
-    pub(super) without_repeats: Option<EarlierDelivery>,
-    /// Dropped events that are not reported yet.
-    pub(super) dropped: Vec<(DropReason, u64)>,
+    without_repeats: Option<EarlierDelivery>,
+    dropped: UnreportedDrops,
+}
+
+/// Dropped events that are not reported yet.
+#[derive(Debug, Default)]
+pub(super) struct UnreportedDrops {
+    pub(super) counts: Vec<(DropReason, u64)>,
     /// The ids of further dropped interactions. They are no loss if a process has answered them.
     pub(super) maybe_answered: Vec<(DropReason, u64)>,
 }
@@ -123,9 +143,75 @@ impl EventQueue {
             served_at: now,
             suspects: Suspects::default(),
             without_repeats: None,
-            dropped: Vec::new(),
-            maybe_answered: Vec::new(),
+            dropped: UnreportedDrops::default(),
         }
+    }
+
+    pub(super) const fn bot_shard(&self) -> BotShard {
+        self.bot_shard
+    }
+
+    pub(super) fn events(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The position of the oldest event, and when it has arrived.
+    pub(super) fn oldest(&self) -> Option<(Checkpoint, Instant)> {
+        self.entries.front().map(|it| (it.position, it.at))
+    }
+
+    pub(super) const fn handled(&self) -> Checkpoint {
+        self.handled
+    }
+
+    pub(super) const fn last_claim(&self) -> Epoch {
+        self.last_claim
+    }
+
+    /// Whether a process has its guilds, and gets the events.
+    pub(super) fn has_begun(&self) -> bool {
+        self.reader.as_ref().is_some_and(|reader| reader.is_started)
+    }
+
+    pub(super) fn tell_reader(&self, delivery: Delivery) {
+        if let Some(reader) = &self.reader {
+            (reader.sink)(delivery);
+        }
+    }
+
+    pub(super) fn note_incomplete_guilds(&mut self, id: ReaderId) {
+        self.got_incomplete_guilds |= self.reader.as_ref().is_some_and(|it| it.id == id);
+    }
+
+    pub(super) fn take_dropped(&mut self) -> UnreportedDrops {
+        std::mem::take(&mut self.dropped)
+    }
+
+    #[cfg(test)]
+    pub(super) const fn dropped(&self) -> &UnreportedDrops {
+        &self.dropped
+    }
+
+    #[cfg(test)]
+    pub(super) const fn set_committed_claim(&mut self, claim: Epoch) {
+        self.committed_claim = claim;
+    }
+
+    /// Returns the events, and leaves it to another queue to report the dropped ones.
+    pub(super) fn dissolve(self, heir: Option<&mut Self>) -> VecDeque<Entry> {
+        if let Some(heir) = heir {
+            heir.dropped.counts.extend(self.dropped.counts);
+            heir.dropped.maybe_answered.extend(self.dropped.maybe_answered);
+        }
+        self.entries
+    }
+
+    pub(super) fn free(&mut self) {
+        (self.entries, self.bytes) = (VecDeque::new(), 0);
     }
 
     /// Whether a process's cache depends on each event, so that none may be dropped.
@@ -208,7 +294,7 @@ impl EventQueue {
             && matches!(reason, DropReason::Interaction | DropReason::Repeat);
         let raw = entry.raw.as_ref().filter(|_| may_be_answered);
         if let Some(id) = raw.and_then(|raw| Interactions::id_in(raw)) {
-            self.maybe_answered.push((reason, id));
+            self.dropped.maybe_answered.push((reason, id));
         } else if entry.is_open() && is_news {
             self.count_dropped(reason, 1);
         }
@@ -241,9 +327,9 @@ impl EventQueue {
     }
 
     pub(super) fn count_dropped(&mut self, reason: DropReason, events: u64) {
-        match self.dropped.iter_mut().find(|(known, _)| *known == reason) {
+        match self.dropped.counts.iter_mut().find(|(known, _)| *known == reason) {
             Some((_, sum)) => *sum += events,
-            None => self.dropped.push((reason, events)),
+            None => self.dropped.counts.push((reason, events)),
         }
     }
 

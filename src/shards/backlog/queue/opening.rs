@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tokio::time::Instant;
 
 use super::{
+    DropReason, EventQueue,
+    send::{Careful, Reader, ReaderId, Sink},
+};
+use crate::backlog::{
     Acknowledgement, Delivery, ListedGuild, Needs, Subscribe,
     entry::{Entry, EntryKind, Stage},
-    queue::{DropReason, EventQueue},
-    send::{Careful, Reader, ReaderId, Sink},
 };
 use apolo_base::log::warn;
 use apolo_base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
@@ -43,7 +45,7 @@ pub struct Opening {
     /// The guilds that the bot leaves with a waiting event.
     left: Vec<GuildId>,
     /// The guilds that Discord has named, but not sent yet.
-    pub(super) awaited: BTreeSet<GuildId>,
+    pub(in crate::backlog) awaited: BTreeSet<GuildId>,
 }
 
 impl Opening {
@@ -69,7 +71,7 @@ impl Opening {
 
 impl EventQueue {
     /// Makes a subscription the queue's reader. `taken` is the last event of `shard`.
-    pub(super) fn subscribe(
+    pub(in crate::backlog) fn subscribe(
         &mut self,
         subscribe: Subscribe,
         id: ReaderId,

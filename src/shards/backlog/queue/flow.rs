@@ -1,0 +1,68 @@
+//! Follows a queue's claim and pauses, and judges whether its process keeps up.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::EventQueue;
+use crate::backlog::{BacklogFlow, Delivery, entry::Entry};
+use apolo_consensus::state::claims::{ClaimStatus, Claims};
+
+/// How long a process that reads nothing may keep a full backlog waiting.
+const BLOCKS_FOR: Duration = Duration::from_secs(10);
+
+/// A process acknowledges an event within some two seconds. One that takes this long is behind.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+
+impl EventQueue {
+    /// Follows the committed claims, which may be older than the subscription.
+    pub(in crate::backlog) fn follow(&mut self, claims: &Claims, now: Instant) {
+        let claim = claims.of(self.bot_shard);
+        self.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
+        self.committed_claim = claim.map_or(self.committed_claim, |claim| claim.epoch);
+        let is_over = claim.is_some_and(|claim| {
+            claim.epoch > self.last_claim
+                || claim.epoch == self.last_claim && claim.status == ClaimStatus::Lost
+        });
+        if is_over {
+            self.lose_reader(Delivery::Ended);
+        }
+        self.send(now);
+    }
+
+    /// Sends nothing until [`Self::resume`].
+    pub(in crate::backlog) const fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
+    pub(in crate::backlog) fn resume(&mut self, now: Instant) {
+        (self.is_paused, self.heard) = (false, now);
+        self.send(now);
+        self.send_interactions(0, now);
+    }
+
+    /// Whether its process has read nothing for so long that a full backlog should not wait for it.
+    pub(in crate::backlog) fn blocks(&self, now: Instant) -> bool {
+        self.is_held() && self.bytes > 0 && now >= self.heard + BLOCKS_FOR
+    }
+
+    pub(in crate::backlog) fn flow(&self, now: Instant) -> BacklogFlow {
+        let is_reading = self.reader.as_ref().map(|reader| reader.is_started);
+        let lacks_guilds = is_reading == Some(false) || self.is_claimed && self.gap.is_some();
+        match self.entries.front() {
+            _ if lacks_guilds || self.predecessor.is_some() => BacklogFlow::Stuck,
+            None => BacklogFlow::Empty,
+            Some(oldest) if is_reading.is_none() || now >= oldest.at + STUCK_AFTER => {
+                BacklogFlow::Stuck
+            }
+            Some(_) => BacklogFlow::Flowing,
+        }
+    }
+
+    /// The last progress of a process that still has to acknowledge events.
+    pub(in crate::backlog) fn owes_since(&self) -> Option<Instant> {
+        let read = (!self.entries.is_empty() && self.has_begun()).then_some(self.heard);
+        let lent = self.predecessor.as_ref().filter(|_| self.entries.iter().any(Entry::is_lent));
+        read.max(lent.map(|it| it.heard))
+    }
+}

@@ -1,0 +1,64 @@
+//! Which of a queue's interactions may be held for the next process.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{EventQueue, send::ReaderId};
+use crate::backlog::entry::{Entry, EntryKind, Stage};
+use crate::held::{HELD_BEFORE, Offer, WaitingCommand};
+use apolo_base::model::Checkpoint;
+
+impl EventQueue {
+    /// Offers each interaction that no process has had, and that was young enough at `since`. After `None`, it is offered
+    /// again the next time.
+    pub(in crate::backlog) fn offer(
+        &mut self,
+        since: Instant,
+        mut take: impl FnMut(WaitingCommand) -> Option<Offer>,
+    ) {
+        let from = self.entries.partition_point(|it| since >= it.at + HELD_BEFORE);
+        for index in from..self.entries.len() {
+            let entry = &mut self.entries[index];
+            let Entry { position, guild, at, kind, stage, .. } = *entry;
+            let is_unsent = (kind, stage) == (EntryKind::Interaction, Stage::Waiting);
+            let raw = entry.raw.as_ref().filter(|_| is_unsent && entry.may_be_held).map(Arc::clone);
+            match raw.and_then(|raw| take(WaitingCommand { position, guild, raw, at })) {
+                Some(Offer::Taken) => {
+                    // So the next owner skips it.
+                    entry.stage = Stage::Sent;
+                    self.close(index);
+                }
+                Some(Offer::Declined) => entry.may_be_held = false,
+                None => {}
+            }
+        }
+        self.pop_closed();
+    }
+
+    /// Takes whether a process gets the events now. Returns since when none has.
+    pub(in crate::backlog) fn unserved_since(
+        &mut self,
+        is_connected: bool,
+        now: Instant,
+    ) -> Option<Instant> {
+        // A hung process is away only once it is given up, or no command would be held during its restart.
+        if is_connected && (self.has_begun() || self.is_claimed) {
+            self.served_at = now;
+        }
+        (!is_connected || !self.has_begun()).then_some(self.served_at)
+    }
+
+    /// Takes back these interactions, and sends no more events. Returns `false` if the subscription has ended.
+    pub(in crate::backlog) fn give_back(&mut self, id: ReaderId, events: &[Checkpoint]) -> bool {
+        let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return false };
+        reader.is_started = false;
+        for position in events {
+            let at = self.entries.binary_search_by_key(position, |it| it.position);
+            if let Some(at) = at.ok().filter(|at| self.entries[*at].stage == Stage::Sent) {
+                self.entries[at].stage = Stage::Waiting;
+            }
+        }
+        true
+    }
+}
