@@ -17,12 +17,31 @@ fn options(nodes: usize) -> ClusterOptions {
     }
 }
 
-/// Ten kills with three nodes and 2,000 events a second. `apolo-chaos cluster kills` runs the full test.
+/// Enough load to check what a fault does.
+fn light() -> ClusterOptions {
+    ClusterOptions { event_rate: 200.0, ..options(3) }
+}
+
+/// `apolo-chaos cluster kills` runs the full test.
+async fn killed(options: &ClusterOptions, kills: usize) {
+    let report = cluster_kills(options, kills, |_| ()).await.unwrap();
+
+    let half_a_second_for_each = options.event_rate as u64 / 2 * kills as u64;
+    assert!(
+        report.account.holds() && report.account.audit.sent > half_a_second_for_each,
+        "{report}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_nodes_lose_nothing_and_the_others_resume_their_shards() {
-    let report = cluster_kills(&options(3), 10, |_| ()).await.unwrap();
+    killed(&light(), 3).await;
+}
 
-    assert!(report.account.holds() && report.account.audit.sent > 10_000, "{report}");
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn ten_kills_under_load_lose_nothing() {
+    killed(&options(3), 10).await;
 }
 
 /// One fault of each kind but a cut. `apolo-chaos cluster jobs` runs the full test.
@@ -58,16 +77,24 @@ async fn members_that_are_killed_while_they_write_large_values_keep_every_acknow
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn killed_nodes_of_five_lose_nothing_either() {
-    let report = cluster_kills(&options(5), 10, |_| ()).await.unwrap();
+    killed(&options(5), 10).await;
+}
 
-    assert!(report.account.holds() && report.account.audit.sent > 10_000, "{report}");
+async fn restarted(options: &ClusterOptions) {
+    let report = rolling_restart(options, 1, |_| ()).await.unwrap();
+
+    assert!(report.holds() && report.gaps.count() >= 24, "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_loses_nothing_and_delivers_nothing_twice() {
-    let report = rolling_restart(&options(3), 1, |_| ()).await.unwrap();
+    restarted(&light()).await;
+}
 
-    assert!(report.holds() && report.gaps.count() >= 24, "{report}");
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn a_rolling_restart_under_load_loses_nothing() {
+    restarted(&options(3)).await;
 }
 
 /// `apolo-chaos cluster upgrade --from` tests an upgrade from a real earlier version.
@@ -97,40 +124,66 @@ async fn while_discord_is_down_nodes_stay_alive_and_say_so_and_then_every_shard_
 const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(5);
 
 /// `apolo-chaos cluster freeze` tests freezes of 30 s.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_owner_delivers_and_sends_nothing_when_it_wakes() {
-    let report = freeze(&options(3), 2, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
+async fn frozen(options: &ClusterOptions) {
+    let report = freeze(options, 2, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
 
     assert!(report.holds() && report.account.resumes.0 >= 16, "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_owner_delivers_and_sends_nothing_when_it_wakes() {
+    frozen(&light()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn an_owner_that_is_frozen_under_load_sends_nothing_when_it_wakes() {
+    frozen(&options(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn partitions_of_three_nodes_lose_nothing_and_heal_by_themselves() {
-    partitioned(3, &Shape::OF_THREE).await;
+    partitioned(&light(), &Shape::OF_THREE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn partitions_of_three_nodes_under_load_lose_nothing() {
+    partitioned(&options(3), &Shape::OF_THREE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn partitions_of_five_nodes_lose_nothing_and_heal_by_themselves() {
-    partitioned(5, &Shape::OF_FIVE).await;
+    partitioned(&options(5), &Shape::OF_FIVE).await;
 }
 
-async fn partitioned(nodes: usize, shapes: &[Shape]) {
+async fn partitioned(options: &ClusterOptions, shapes: &[Shape]) {
     if let Err(reason) = can_partition() {
         return skips::skip(reason);
     }
 
-    let report = partition(&options(nodes), shapes, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
+    let report = partition(options, shapes, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
 
     assert!(report.account.holds() && report.account.resumes.0 > 0, "{report}");
     assert!(report.cuts.iter().all(|cut| cut.terms <= 3), "{report}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_voter_without_its_disk_votes_again_under_a_new_id() {
-    let report = wipe_one(&options(3), 1).await.unwrap();
+async fn wiped(options: &ClusterOptions) {
+    let report = wipe_one(options, 1).await.unwrap();
 
     assert!(report.account.holds(), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_without_its_disk_votes_again_under_a_new_id() {
+    wiped(&light()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn a_voter_that_loses_its_disk_under_load_votes_again() {
+    wiped(&options(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

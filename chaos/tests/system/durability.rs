@@ -59,6 +59,7 @@ fn writes_that_a_disk_loses_despite_their_sync_are_noticed() {
 }
 
 #[test]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 fn sled_with_the_barrier_keeps_what_it_acknowledged() {
     if skipped() {
         return;
@@ -70,6 +71,7 @@ fn sled_with_the_barrier_keeps_what_it_acknowledged() {
 }
 
 #[test]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 fn sled_on_a_disk_that_ignores_syncs_loses_what_it_acknowledged() {
     if skipped() {
         return;
@@ -84,6 +86,7 @@ fn sled_on_a_disk_that_ignores_syncs_loses_what_it_acknowledged() {
 }
 
 #[test]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 fn sled_with_the_barrier_keeps_it_at_every_storage_operation() {
     if skipped() {
         return;

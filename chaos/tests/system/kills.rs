@@ -20,6 +20,16 @@ fn ten_kills() -> KillOptions {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_resumes_every_shard_and_loses_nothing() {
+    let light = KillOptions { rounds: 3, guilds: 1_600, event_rate: 200.0, ..ten_kills() };
+
+    let report = kills(&light, |_| ()).await.unwrap();
+
+    assert!(report.holds() && report.audit.sent > 600, "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn a_node_that_is_killed_ten_times_under_load_loses_nothing() {
     let report = kills(&ten_kills(), |_| ()).await.unwrap();
 
     assert!(report.holds() && report.audit.sent > 20_000, "{report}");

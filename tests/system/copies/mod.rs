@@ -32,6 +32,23 @@ async fn cluster(library: Library, flags: &str) -> Option<Machines> {
     Some(machines)
 }
 
+/// A cluster whose bot has these habits of `tests/libraries/answers.mjs`, and the machine on which it answers.
+async fn cluster_with(
+    library: Library,
+    habits: &[(&str, &str)],
+    flags: &str,
+) -> Option<(Machines, usize)> {
+    let mut machines = Machines::new(library).await?;
+    for (habit, text) in habits {
+        (0..3).for_each(|nth| fs::write(machines.folder(nth).join(habit), text).expect("a file"));
+    }
+    machines.form(flags).await;
+    machines.keep_writing(WRITE_EVERY);
+    machines.answers().await;
+    let at = machines.places(0).await[0];
+    Some((machines, at))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };

@@ -4,23 +4,6 @@ use Library::{DiscordJs, DiscordPy};
 
 use super::*;
 
-/// A cluster whose bot has these habits of `tests/libraries/answers.mjs`, and the machine on which it answers.
-async fn cluster_with(
-    library: Library,
-    habits: &[(&str, &str)],
-    flags: &str,
-) -> Option<(Machines, usize)> {
-    let mut machines = Machines::new(library).await?;
-    for (habit, text) in habits {
-        (0..3).for_each(|nth| fs::write(machines.folder(nth).join(habit), text).expect("a file"));
-    }
-    machines.form(flags).await;
-    machines.keep_writing(WRITE_EVERY);
-    machines.answers().await;
-    let at = machines.places(0).await[0];
-    Some((machines, at))
-}
-
 /// Every message of a crash, a deploy and a lost machine gets an answer.
 async fn loses_nothing(library: Library, habit: (&str, &str)) {
     let habits = [("prepares", "2"), habit];
@@ -45,9 +28,9 @@ async fn loses_nothing(library: Library, habit: (&str, &str)) {
 }
 
 macro_rules! lose_nothing {
-    ($($(#[$long:meta])? $name:ident: $library:expr, $habit:expr;)*) => {$(
+    ($($name:ident: $library:expr, $habit:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
-        $(#[$long])?
+        #[ignore = "long"]
         async fn $name() {
             loses_nothing($library, $habit).await;
         }
@@ -57,17 +40,17 @@ macro_rules! lose_nothing {
 lose_nothing! {
     events_wait_for_discord_js: DiscordJs, ("library", "discord.js");
     events_wait_for_discord_py: DiscordPy, ("library", "discord");
-    #[ignore = "long"] events_wait_for_eris: DiscordJs, ("library", "eris");
-    #[ignore = "long"] events_wait_for_oceanic: DiscordJs, ("library", "oceanic.js");
-    #[ignore = "long"] events_wait_for_disnake: DiscordPy, ("library", "disnake");
-    #[ignore = "long"] events_wait_for_hikari: DiscordPy, ("library", "hikari");
-    #[ignore = "long"] events_wait_for_a_client_in_another_thread: DiscordJs, ("threads", "");
-    #[ignore = "long"] a_js_listener_may_never_end: DiscordJs, ("awaits", "forever");
-    #[ignore = "long"] a_py_listener_may_never_end: DiscordPy, ("awaits", "forever");
-    #[ignore = "long"] a_js_listener_may_join_a_voice_channel: DiscordJs, ("awaits", "voice");
-    #[ignore = "long"] a_py_listener_may_join_a_voice_channel: DiscordPy, ("awaits", "voice");
-    #[ignore = "long"] a_js_listener_may_fetch_members: DiscordJs, ("awaits", "members");
-    #[ignore = "long"] a_py_listener_may_fetch_members: DiscordPy, ("awaits", "members");
+    events_wait_for_eris: DiscordJs, ("library", "eris");
+    events_wait_for_oceanic: DiscordJs, ("library", "oceanic.js");
+    events_wait_for_disnake: DiscordPy, ("library", "disnake");
+    events_wait_for_hikari: DiscordPy, ("library", "hikari");
+    events_wait_for_a_client_in_another_thread: DiscordJs, ("threads", "");
+    a_js_listener_may_never_end: DiscordJs, ("awaits", "forever");
+    a_py_listener_may_never_end: DiscordPy, ("awaits", "forever");
+    a_js_listener_may_join_a_voice_channel: DiscordJs, ("awaits", "voice");
+    a_py_listener_may_join_a_voice_channel: DiscordPy, ("awaits", "voice");
+    a_js_listener_may_fetch_members: DiscordJs, ("awaits", "members");
+    a_py_listener_may_fetch_members: DiscordPy, ("awaits", "members");
 }
 
 #[tokio::test(flavor = "multi_thread")]

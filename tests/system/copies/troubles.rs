@@ -11,11 +11,12 @@ fn give(machines: &Machines, nth: usize, habit: &str, seconds: &str) {
     fs::write(machines.folder(nth).join(habit), seconds).expect("a file");
 }
 
+/// The bot ignores messages until its ready listener has ended.
 async fn outlasts_a_hang_a_deploy_and_its_machine(library: Library) {
-    let Some(mut machines) = cluster(library, &format!("{PATIENT} --hang-timeout 8s")).await else {
+    let flags = format!("{PATIENT} --hang-timeout 8s --intents ALL");
+    let Some((mut machines, at)) = cluster_with(library, &[("prepares", "2")], &flags).await else {
         return;
     };
-    let at = machines.places(0).await[0];
     // discord.py answers two seconds before it says that it is ready.
     until("the bot is ready", async || machines.bots(at).len() == 1).await;
 
@@ -27,6 +28,9 @@ async fn outlasts_a_hang_a_deploy_and_its_machine(library: Library) {
     assert!(machines.nodes.log(at).contains("so they do not come again"));
     machines.succeed(0, "apolo deploy");
     assert_eq!(machines.bots(at), machines.reported(at, "ready ")[2..]);
+    machines.assert_nothing_lost().await;
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+    machines.answers().await;
     machines.assert_nothing_lost().await;
     machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
 

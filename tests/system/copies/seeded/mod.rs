@@ -40,11 +40,13 @@ const STEADY_AFTER: Duration = Duration::from_secs(FRAGILE_FOR + 2);
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::test]
+#[ignore = "long"]
 async fn discord_js_is_kept_up_in_the_first_round_of_a_seed() {
     run(46, 1).await;
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn discord_py_is_kept_up_in_the_first_round_of_a_seed() {
     run(25, 1).await;
 }
