@@ -91,6 +91,10 @@ pub enum PlantedFault {
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
+#[cfg_attr(
+    not(feature = "simulation"),
+    expect(clippy::unused_async, reason = "only a simulation waits")
+)]
 pub async fn pause(point: PausePoint) {
     #[cfg(feature = "simulation")]
     if let Some(span) = installed().and_then(|simulation| simulation.pause(point)) {
