@@ -5,7 +5,7 @@
 //! checkpoint passes them, the cluster commits a note, from which the next owner counts them.
 
 use super::{
-    queue::DropReason,
+    queue::EventQueue,
     shard::{Run, ShardBacklog},
 };
 use apolo_base::model::{Checkpoint, Sequence};
@@ -78,6 +78,7 @@ impl ShardBacklog {
         };
         let (since, repeated) =
             (between(note.counted, self.taken), between(self.taken, note.counted));
+        self.repeats_until = (repeated > 0).then_some(note.counted);
         let mut earlier_losers = 0;
         for (bot_shard, events) in &note.behind {
             // If the total has changed since, the first bot shard gets the blame.
@@ -92,11 +93,16 @@ impl ShardBacklog {
             }
             // The last losers get the remainder, so that every event is counted.
             let share = |events: u64| (events + earlier_losers) / losers as u64;
-            let lost = (u64::from(*events) + share(since)).saturating_sub(share(repeated));
+            queue.inherit_loss(u64::from(*events) + share(since), share(repeated));
             earlier_losers += 1;
-            if lost > 0 {
-                queue.count_dropped(DropReason::Moved, lost);
-            }
+        }
+    }
+
+    /// Once the replay has passed the note, counts the events that it was expected to bring, and has not. Their numbers
+    /// belonged to a RESUMED, or to another bot shard.
+    pub(super) fn settle_inherited_loss(&mut self) {
+        if self.repeats_until.take_if(|until| self.taken > *until).is_some() {
+            self.queues.values_mut().for_each(EventQueue::settle_loss);
         }
     }
 

@@ -79,6 +79,8 @@ pub(super) struct ShardBacklog {
     /// The sequences of the last events of the session, beginning with the one before the last [`RECENT_MAX`].
     pub(super) recent: VecDeque<Sequence>,
     pub(super) kept: KeptByDiscord,
+    /// The last owner's note has counted events up to this one, which Discord has yet to repeat.
+    pub(super) repeats_until: Option<Checkpoint>,
     /// The guilds that READY has named, but that have not come yet.
     awaited: BTreeSet<GuildId>,
     readers: u64,
@@ -113,6 +115,7 @@ impl ShardBacklog {
             shows_guilds_from: start,
             recent: VecDeque::from([start.sequence]),
             kept: KeptByDiscord::default(),
+            repeats_until: None,
             awaited: BTreeSet::new(),
             readers: 0,
         };
@@ -136,6 +139,7 @@ impl ShardBacklog {
         }
         let previous = self.recent.back().copied().unwrap_or_default();
         self.taken = position;
+        self.settle_inherited_loss();
         self.recent.push_back(position.sequence);
         if self.recent.len() > RECENT_MAX + 1 {
             self.recent.pop_front();

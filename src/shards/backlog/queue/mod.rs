@@ -83,6 +83,8 @@ pub(super) struct EventQueue {
     is_claimed: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
     is_noted: bool,
+    /// How many events of the last owner's note are not counted as dropped, because the replay should bring them.
+    expected_repeats: u64,
     /// Whether nothing is sent, because the node has no lease.
     is_paused: bool,
     /// When the process last made progress, or had nothing to do.
@@ -138,6 +140,7 @@ impl EventQueue {
             got_incomplete_guilds: false,
             is_claimed: false,
             is_noted: false,
+            expected_repeats: 0,
             is_paused: false,
             heard: now,
             served_at: now,
@@ -226,6 +229,9 @@ impl EventQueue {
 
     /// Adds an event, and sends what may be sent.
     pub(super) fn push(&mut self, mut entry: Entry, now: Instant) {
+        if !matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) {
+            self.expected_repeats = self.expected_repeats.saturating_sub(1);
+        }
         if entry.position <= self.handled {
             return;
         }

@@ -1,6 +1,6 @@
 //! A queue's part in the note for the shard's next owner.
 
-use super::EventQueue;
+use super::{DropReason, EventQueue};
 use apolo_base::model::{Checkpoint, Sequence, SessionNumber};
 
 impl EventQueue {
@@ -34,5 +34,19 @@ impl EventQueue {
     /// The last owner has taken events up to this one with it.
     pub(in crate::backlog) const fn inherit_gap(&mut self, last: Checkpoint) {
         self.gap = Some(last);
+    }
+
+    /// Counts the last owner's `events`, except for those that the replay will probably bring again.
+    pub(in crate::backlog) fn inherit_loss(&mut self, events: u64, repeated: u64) {
+        self.expected_repeats += repeated.min(events);
+        if events > repeated {
+            self.count_dropped(DropReason::Moved, events - repeated);
+        }
+    }
+
+    /// Counts the events that the replay has not brought again after all.
+    pub(in crate::backlog) fn settle_loss(&mut self) {
+        let missing = std::mem::take(&mut self.expected_repeats);
+        self.inherit_loss(missing, 0);
     }
 }

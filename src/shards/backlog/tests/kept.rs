@@ -92,3 +92,19 @@ fn a_new_owner_counts_the_events_up_to_the_checkpoint_whether_the_note_is_older_
     assert_eq!(lost(3_400), [(DropReason::Moved, 3_300)]);
     assert_eq!(lost(2_600), [(DropReason::Moved, 2_500)]);
 }
+
+#[test]
+fn the_numbers_before_a_newer_note_that_bring_a_bot_shard_nothing_do_not_lower_its_loss() {
+    let note = BacklogNote { counted: at(30), behind: vec![(bot_shard(0), 25)] };
+    let mut next = Rig::after(20, Some(&note));
+
+    next.push("MESSAGE_CREATE", GUILDS[0], 3);
+    // An earlier RESUMED has used this number.
+    next.taken += 1;
+    next.push("MESSAGE_CREATE", GUILDS[1], 2);
+    next.push("MESSAGE_CREATE", GUILDS[0], 4);
+    next.push("RESUMED", GUILDS[0], 1);
+    next.push("MESSAGE_CREATE", GUILDS[0], 5);
+
+    assert_eq!(next.dropped(), [(DropReason::Moved, 25 - 3 - 4)]);
+}
