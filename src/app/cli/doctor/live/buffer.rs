@@ -21,6 +21,8 @@ struct Overflow {
     asked_at: Option<u64>,
     /// What a RESUME has brought, or how Discord has ended the live session.
     end: Result<Replay, String>,
+    /// All events of the replay. New ones take the place of old ones until the RESUME.
+    replayed: u64,
 }
 
 pub(super) async fn overflow(session: &mut TrialSession<'_>) -> Result<Finding, String> {
@@ -41,19 +43,19 @@ pub(super) async fn overflow(session: &mut TrialSession<'_>) -> Result<Finding, 
             Err(end.to_string())
         }
     };
-    Ok(judge(&Overflow { events, asked_at, end }, buffer))
+    Ok(judge(&Overflow { events, asked_at, end, replayed: session.replayed }, buffer))
 }
 
 /// apolo relies on three quarters of the buffer while a session is connected, and on all of it for a RESUME.
-fn judge(Overflow { events, asked_at, end }: &Overflow, buffer: ReplayBuffer) -> Finding {
+fn judge(Overflow { events, asked_at, end, replayed }: &Overflow, buffer: ReplayBuffer) -> Finding {
     let asked =
         asked_at.map_or_else(|| "no op 1 came".to_owned(), |it| format!("op 1 came after {it}"));
     let (outcome, kept) = match end {
         Ok(replay @ Replay::Came { .. }) if replay.is_complete() => {
             (format!("a RESUME {replay}"), None)
         }
-        Ok(replay @ Replay::Came { came, .. }) => {
-            (format!("a RESUME {replay}"), Some(*came as u64))
+        Ok(replay @ Replay::Came { .. }) => {
+            (format!("a RESUME {replay}; its replay had {replayed} in all"), Some(*replayed))
         }
         Ok(replay @ Replay::Refused(_)) => {
             (format!("a RESUME {replay}"), Some(events.saturating_sub(1)))
@@ -95,9 +97,20 @@ mod tests {
         ];
 
         for (events, asked_at, end, verdict) in cases {
-            let found = judge(&Overflow { events, asked_at, end }, ReplayBuffer::SMALLEST);
+            let replayed = if let Ok(Replay::Came { came, .. }) = end { came as u64 } else { 0 };
+
+            let found =
+                judge(&Overflow { events, asked_at, end, replayed }, ReplayBuffer::SMALLEST);
 
             assert_eq!(found.verdict, verdict, "{found:?}");
         }
+    }
+
+    #[test]
+    fn events_that_happen_before_the_resume_count_as_part_of_the_buffer() {
+        let end = Ok(Replay::Came { came: 97, wanted: 204 });
+        let overflow = Overflow { events: 204, asked_at: None, end, replayed: 100 };
+
+        assert_eq!(judge(&overflow, ReplayBuffer::SMALLEST).verdict, CheckVerdict::Ok);
     }
 }

@@ -135,6 +135,8 @@ pub(super) struct TrialSession<'a> {
     /// Those of this connection.
     pub(super) events: Vec<NotedEvent>,
     pub(super) numbered: NumberedEvents,
+    /// How many of these came before RESUMED, also those that happened while the session had no connection.
+    pub(super) replayed: u64,
 }
 
 #[derive(Deserialize)]
@@ -324,6 +326,7 @@ impl<'a> TrialSession<'a> {
             guilds: BTreeSet::new(),
             events: Vec::new(),
             numbered: NumberedEvents::new(),
+            replayed: 0,
         };
         let hello = session.wait_for("HELLO", |it| it.op == HELLO).await?;
         let every = std::num::NonZeroU32::deserialize(&hello["heartbeat_interval"]);
@@ -383,7 +386,9 @@ impl<'a> TrialSession<'a> {
         }
         self.sequence = self.sequence.max(payload.s);
         let Some((sequence, name)) = payload.s.zip(payload.t.clone()) else { return Ok(()) };
-        if !matches!(&*name, "READY" | "RESUMED") {
+        if name == "RESUMED" {
+            self.replayed = self.numbered.len() as u64;
+        } else if name != "READY" {
             let hash = crc32fast::hash(payload.d.to_string().as_bytes());
             let is_answer = name == "GUILD_MEMBERS_CHUNK";
             self.numbered.insert(sequence, NumberedEvent { hash, is_answer });
