@@ -32,6 +32,9 @@
 //!
 //! [`Seek::run`] returns when the node has formed a cluster or knows which one to join. The caller then starts Raft,
 //! which this folder does not know, and [`Directory::start`], which keeps the members connected.
+//!
+//! A node joins as a learner, and asks until it knows that its admission is committed (`raft/members.rs`). The leader
+//! then promotes learners until there are as many voters as `--voters` says (`control/autopilot.rs`).
 
 mod address_book;
 mod decide;

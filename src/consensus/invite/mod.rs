@@ -16,6 +16,9 @@
 //!  CertificateRenewer ──▶ Signer (a member with the CA's key): a new certificate after 2/3 of the old one's lifetime,
 //!                         and the trusted CAs whenever they change
 //! ```
+//!
+//! When the CA is replaced, `ca.crt` drops the old one only after its last certificate has expired. Nodes with the CA's
+//! files read them again, and the others ask a member.
 
 mod admission;
 mod attempts;

@@ -30,6 +30,9 @@
 //! Order of calls: [`Supervisor::new`] returns the supervisor and its [`Handles`]; [`Supervisor::run`] then loops over
 //! connections (`supervisor.rs`). Each connection has a loop of its own (`connection.rs`), which passes every payload
 //! to `intake.rs`. When it ends, the reconnect policy (`reconnect`) says what to try next, and when.
+//!
+//! twilight accepts no socket from its caller, so a loopback bridge (`bridge.rs`) joins it to the TLS connection. The
+//! bridge also puts the checkpoint into each heartbeat (`sent_frames.rs`).
 
 mod batch;
 mod between_connections;

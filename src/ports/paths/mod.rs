@@ -11,6 +11,10 @@
 //! | to Discord's gateway | the leader moves the node's shards (`placement`), at once if one is busy (`urgent`) |
 //!
 //! No right depends on a report. A wrong one costs a detour or a handoff.
+//!
+//! A node probes Discord only in doubt, such as after 3 s without traffic, with a `HEAD /robots.txt` that has no token.
+//! A 403 or 429 counts as no answer, unless the gateway still accepts a WebSocket. Shards move only to nodes that have
+//! just heard from the gateway (`placement/reach.rs`). If no node reaches it, nothing moves.
 
 mod detour;
 mod links;

@@ -18,6 +18,10 @@
 //!
 //! [`RestLimiter::run`] must run from the start, and [`RestLimiter::share`] once the node is a member. Each request
 //! begins with `RestLimiter::call`.
+//!
+//! A node asks for all permits on one stream. While that stream is silent, it asks its own limiter, which has learned
+//! from all answers to this node's requests. Every node has a copy of all counts of invalid answers, so they outlast
+//! any one node.
 
 mod call;
 mod limiter;

@@ -21,6 +21,9 @@
 //!
 //!  frame = kind u8 · length u32 · crc32 of the payload · crc32 of those three · payload        (little-endian)
 //! ```
+//!
+//! A backup is one linearizable read. The state is immutable, so a thread of its own encodes it. A restore sends its
+//! chunks as separate log entries, which become visible together with the last one, if the digest matches.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

@@ -2,6 +2,8 @@
 //!
 //! Changes that arrive while a batch is in flight form the next batch, so several of them share one `fsync`. A batch
 //! takes effect only once, however often it is proposed, because it carries its node's id and a number.
+//!
+//! The state keeps a batch's results until the node's next batch, so a repeated proposal learns them.
 
 mod due;
 

@@ -24,6 +24,9 @@
 //! 4. `shared_stream/server.rs` or `server.rs` takes the message on the other node, and calls `local.rs` there.
 //! 5. `local.rs` asks the deduplication window (`deduplication.rs`) whether the message has run. If so, it returns the
 //!    earlier answer. Otherwise, it runs the handler (`handlers.rs`).
+//!
+//! The receiver remembers an answer until the sender confirms it. A broadcast also asks a node that counts as lost,
+//! because that node may only have been paused.
 
 mod client;
 mod deduplication;

@@ -16,6 +16,8 @@
 //!
 //! In code: a bot registers workers with `Apolo::work`, and adds jobs with
 //! `Context::jobs`.
+//!
+//! The dispatcher passes a job to a worker only while the node has a lease.
 
 mod assigned;
 mod calendar;

@@ -16,6 +16,15 @@
 //! ```
 //!
 //! Order of calls: [`Agent::new`], then [`Agent::run`], which also renews the lease until all shards have stopped.
+//!
+//! A handoff:
+//!
+//! 1. `HandOff` records the next owner. If the old owner is still fetching the shard's guilds, it waits up to 2 s for
+//!    them.
+//! 2. The old owner stops delivering, except for waiting events that later ones have overtaken. It lets handlers finish
+//!    for up to 8 s, and closes the connection with code 4000, which keeps the session.
+//! 3. It commits its final report (`Release`), which passes the shard on in the same entry. The new owner resumes, and
+//!    delivers only after its own first report. It marks no event as redelivered.
 
 mod decide;
 mod deliver;

@@ -20,6 +20,14 @@
 //!
 //! `interaction`, `json` and `translate` are pure, and `body` reads and writes uploads. Nothing is stored or replicated, and no
 //! token is logged.
+//!
+//! The way of a command:
+//!
+//! 1. The backlog passes on an interaction that is 2 s old and was never written to a process (`backlog/held.rs`). A
+//!    session whose process is ending or gone gives its unwritten ones back (`proxy/session/held.rs`).
+//! 2. The owner sends the note, and later sends the command to the next claim. Only that entry node can give it back.
+//! 3. The session writes it 3 s after the guilds (`queue`), and the node begins a record of it.
+//! 4. The REST port translates each call with the marked token by this record. Without a record, it answers 404.
 
 mod answer;
 mod body;

@@ -16,6 +16,10 @@
 //!
 //! The replicated `IdentifyLedger` contains everything that must survive a change of
 //! the leader. Connections ask for permits through a trait in `gateway`, which knows nothing of clusters.
+//!
+//! A permit is valid until 3 s after its grant was proposed. A bucket reopens about 5 s after READY, or 7 s after the
+//! IDENTIFY if no READY comes. Until the first READY has proven the token, shards identify one at a time. A fatal close
+//! code is not retried: it commits a `Halt`, which blocks identifies until `apolo unhalt`.
 
 mod client;
 mod issuer;

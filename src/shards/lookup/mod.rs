@@ -10,6 +10,10 @@
 //!  query ─▶ pace ─┬─▶ list: the committed guild counts
 //!                 └─▶ ipc ─▶ owner: the shard's copy ─▶ fetch: Discord, for a member that it lacks ─▶ permissions
 //! ```
+//!
+//! A guild is unknown only if both the copy and the committed guild counts lack it. For a member that the copy lacks,
+//! the asking node sends one spare request (`fetch.rs`). It gets a permit at once or not at all, within a share of the
+//! global rate limit.
 
 mod error;
 mod fetch;

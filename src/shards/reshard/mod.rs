@@ -22,6 +22,12 @@
 //! `state/resharding` has the rules of the log, and `agent/deliver/resharding` a shard's part. Call `Resharder::new`,
 //! and spawn `Resharder::run`. `node/admin/reshard` carries out what an operator asks, on any node, and begins a
 //! resharding when a shard is nearly full.
+//!
+//! `Switch` gives the new shards their plain ids, a new epoch and a new session number. They resume, and apply the
+//! skipped events only to their guild copies. Entry nodes subscribe at the new shards, and keep their claims.
+//!
+//! After close code 4010 or 4011, `Replace` makes a set without sessions live at once. `Command::Reshard` is not used
+//! here: it belongs to `--new-sessions`, which drops every session (`node/start/discord.rs`).
 
 mod comparison;
 mod guilds;

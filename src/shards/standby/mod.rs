@@ -18,6 +18,10 @@
 //!
 //! A new owner resumes at once, but its checkpoint waits up to 2 s for its standby. After that it passes every other
 //! copy. If the owner then stopped before it had the guilds, no copy would fit any more, and the shard would need a survey.
+//!
+//! The checkpoint waits at most half a second for a standby that follows. A new owner's first wait also ends after
+//! 1,024 events, or half of Discord's buffer. Changes that arrive during a fetch are applied on top of the fetched
+//! guilds.
 
 mod choose;
 mod fetch;

@@ -6,6 +6,9 @@
 //! - Only privileged intents are removed: at once if Discord withdraws them, and otherwise after a day without use.
 //!
 //! `situation` reads the state, `learner` decides, and this file acts. The gateway follows the [`IntentVerdict`].
+//!
+//! These nodes lift a halt after close code 4014 themselves. If the bot has dropped a privileged intent, `Narrow` first
+//! removes it from later identifies, and the other sessions stay.
 
 mod learner;
 mod situation;

@@ -6,6 +6,10 @@
 //! 3. It waits for nodes that stop `together` with it. It then hands over the leadership, stops Raft, and closes the store.
 //!
 //! `leave` also removes the node from the cluster.
+//!
+//! After a handoff, the node waits until the new owners have fetched the guilds. A node that leaves writes a departure
+//! marker, which prevents any later start from its directory. `apolo remove` removes a lost node instead. Members ask
+//! other nodes regularly whether they still are members, so a node that was removed while it was away exits.
 
 pub(super) mod handoff;
 pub(super) mod last_call;

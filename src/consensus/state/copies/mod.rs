@@ -4,6 +4,9 @@
 //! reports on its own. To move a copy, the leader starts a successor elsewhere.
 //!
 //! Nothing here decides who gets events: a copy's process identifies like any other, and gets a claim.
+//!
+//! Memory use, waits for Discord's REST API and the time of the last start are not in the state. They travel outside
+//! the log (`node/monitors/health`).
 
 mod command;
 mod copy;

@@ -1,4 +1,8 @@
 //! What the gateway and the supervisor of a bot on the same node tell each other about the bot's connections.
+//!
+//! The gateway reports unanswered pings, and gives no claim to a process that has to end. Each start of the bot has an
+//! id, which its scripts put into the gateway's URL as `apolo_start`. Only its own node knows the id. A connection of
+//! another start never counts for a deploy, and an older start never displaces a newer one.
 
 mod dispatched;
 mod starts;

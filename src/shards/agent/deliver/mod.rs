@@ -15,6 +15,10 @@
 //!
 //! Order of calls: [`Deliverer::new`], then [`Deliverer::run`], which takes items from the queue. An event goes to
 //! `dispatch`, and from there to `start_handler`. When the handler has finished, `record_outcome` marks the event.
+//!
+//! The member counts of guilds are committed (`CountGuilds`) before the checkpoint passes them, because a RESUME does
+//! not bring them again. If the shard stops before all groups of consumers have acknowledged an event, the outcome is
+//! `LeftToNextOwner`, and the checkpoint stays before that event.
 
 mod backlog;
 mod guild_counter;

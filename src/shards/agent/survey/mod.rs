@@ -6,6 +6,8 @@
 //!
 //! Order of calls: with every report, the agent calls `Agent::fetch_missing_copies` and then `Agent::survey`. `decide`
 //! says which surveys are due, and [`Survey::run`] is the task of each.
+//!
+//! A survey has sequence numbers of its own, so the shard's changes of the last 5 s are applied on top of its guilds.
 
 mod session;
 mod when;
