@@ -4,7 +4,7 @@ use apolo_discord::guilds::{GuildFiller, GuildRecords};
 
 use super::message::Item;
 
-/// The most bytes of one guild's records: the largest payload that a copy accepts, and some changes.
+/// The most bytes of one guild's records: the longest record that a copy accepts, and some changes.
 const GUILD_MAX: usize = 80 * 1024 * 1024;
 
 /// Joins the parts of a copy.

@@ -5,8 +5,8 @@ use apolo_base::model::{GuildId, Sequence};
 /// The size of everything before the body, in bytes.
 pub(in crate::guilds) const HEAD: usize = 4 + 4 + 1 + 8 + 8;
 
-/// The longest body, in bytes: four times the longest payload that a shard accepts. A greater length means that the
-/// file is damaged.
+/// The longest body, in bytes. A guild is stored without its lists of members and presences, so it is far shorter. A greater
+/// length means that the file is damaged.
 pub(super) const BODY_MAX: usize = 64 * 1024 * 1024;
 
 /// The version of the record format. Files of other versions are replaced.
