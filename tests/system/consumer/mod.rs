@@ -26,12 +26,23 @@ use tokio::time::timeout;
 use client::{Consumer, TOKEN};
 
 async fn discord(shards: u32, event_rate: f64) -> Simulator {
+    start_discord(small_bot(shards, event_rate)).await
+}
+
+/// For a node that is killed again and again, so that its checkpoint falls behind by seconds. A node assumes Discord's
+/// largest buffer only for shards with so many guilds.
+async fn discord_for_kills(shards: u32, event_rate: f64) -> Simulator {
+    let guilds = u64::from(shards) * 60;
+    start_discord(simulator::Options { guilds, ..small_bot(shards, event_rate) }).await
+}
+
+async fn start_discord(options: simulator::Options) -> Simulator {
     let options = simulator::Options {
         // The tests count events by their sequences, and recognise sessions by their READY.
         replay_ready: true,
         // More events than a slow machine can miss over several restarts, so that no session is lost.
         buffer: Some(20_000),
-        ..small_bot(shards, event_rate)
+        ..options
     };
     Simulator::start(options).await.expect("the simulator starts")
 }

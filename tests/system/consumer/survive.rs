@@ -12,7 +12,7 @@ use harness::{DEADLINE, NodeProcess, apolo, free_address, until};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Consumer, TOKEN, ack, discord, is_event};
+use super::{Consumer, TOKEN, ack, discord_for_kills, is_event};
 
 /// How many rounds there are. Each ends with a kill.
 const ROUNDS: usize = 4;
@@ -102,7 +102,7 @@ pub(super) async fn connect(address: SocketAddr) -> Consumer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_event_is_lost_when_node_and_consumer_are_killed() {
-    let discord = discord(4, 200.0).await;
+    let discord = discord_for_kills(4, 200.0).await;
     let directory = tempfile::tempdir().expect("a directory");
     let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
     let mut handled = Handled::default();

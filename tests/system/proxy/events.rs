@@ -2,16 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use apolo::{config::Config, model::UnixMillis};
-use harness::until;
+use apolo::{
+    config::Config,
+    model::UnixMillis,
+    simulator::{Options, Simulator},
+};
+use harness::{discord::small_bot, until};
 use serde_json::json;
 
 use super::{Beside, discord, scripted::Scripted};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_event_is_lost_when_the_bot_is_killed_and_its_node_restarted() {
-    // Discord buffers the last 750 events of shards this small. At a higher rate, a restart could lose a session.
-    let discord = discord(4, 100.0).await;
+    // With so many guilds, Discord's buffer holds all events of the test.
+    let options = Options { guilds: 240, tiny_guilds: true, ..small_bot(4, 100.0) };
+    let discord = Simulator::start(options).await.expect("the simulator starts");
     let mut beside = Beside::start(&discord).await;
     let mut got = Vec::new();
 

@@ -12,7 +12,7 @@ use harness::{DEADLINE, apolo, free_address, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Beside, Consumer, ack, discord, is_event, survive::start_node};
+use super::{Beside, Consumer, ack, discord, discord_for_kills, is_event, survive::start_node};
 use crate::relay::damage::cut_in_half;
 
 const SHARDS: u32 = 2;
@@ -120,7 +120,7 @@ pub(crate) fn comparable(mut guild: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_bot_were_killed() {
-    let discord = discord(SHARDS, 400.0).await;
+    let discord = discord_for_kills(SHARDS, 400.0).await;
     let directory = tempfile::tempdir().expect("a directory");
     let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
     for _ in 0..3 {
