@@ -9,7 +9,7 @@ mod messages;
 mod reshard;
 mod survive;
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use apolo::{
     Node, Token,
@@ -29,11 +29,27 @@ async fn discord(shards: u32, event_rate: f64) -> Simulator {
     start_discord(small_bot(shards, event_rate)).await
 }
 
-/// For a node that is killed again and again, so that its checkpoint falls behind by seconds. A node assumes Discord's
-/// largest buffer only for shards with so many guilds.
+/// For [`within_the_buffer`]. A node assumes Discord's largest buffer only for shards with so many guilds.
 async fn discord_for_kills(shards: u32, event_rate: f64) -> Simulator {
     let guilds = u64::from(shards) * 60;
     start_discord(simulator::Options { guilds, ..small_bot(shards, event_rate) }).await
+}
+
+/// Runs `kills`, and ends Discord's events after them. On a slow machine the events end sooner, because a checkpoint that
+/// falls behind by three quarters of the buffer may cost the session.
+async fn within_the_buffer(discord: &Simulator, kills: impl Future<Output = ()>) {
+    const SESSION_EVENTS_MAX: u64 = 2_000;
+    let has_ended = Cell::new(false);
+    let kills = async {
+        kills.await;
+        has_ended.set(true);
+    };
+    let ends_events = async {
+        let is_full = || discord.truth().sessions.iter().any(|it| it.last >= SESSION_EVENTS_MAX);
+        until("the end of the events", async || has_ended.get() || is_full()).await;
+        discord.set_event_rate(0.0);
+    };
+    tokio::join!(kills, ends_events);
 }
 
 async fn start_discord(options: simulator::Options) -> Simulator {

@@ -12,7 +12,7 @@ use harness::{DEADLINE, NodeProcess, apolo, free_address, until};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Consumer, TOKEN, ack, discord_for_kills, is_event};
+use super::{Consumer, TOKEN, ack, discord_for_kills, is_event, within_the_buffer};
 
 /// How many rounds there are. Each ends with a kill.
 const ROUNDS: usize = 4;
@@ -107,17 +107,19 @@ async fn no_event_is_lost_when_node_and_consumer_are_killed() {
     let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
     let mut handled = Handled::default();
 
-    for _ in 0..ROUNDS {
-        let node = start_node(&discord, &data, places);
-        let mut first = connected(places[0]).await;
-        handled.handle(&mut first, EVENTS).await;
-        // The consumer dies with events that it has not acknowledged, and another one takes over.
-        drop(first);
-        let mut second = connected(places[0]).await;
-        handled.handle(&mut second, EVENTS).await;
-        drop(node);
-    }
-    discord.set_event_rate(0.0);
+    let kills = async {
+        for _ in 0..ROUNDS {
+            let node = start_node(&discord, &data, places);
+            let mut first = connected(places[0]).await;
+            handled.handle(&mut first, EVENTS).await;
+            // The consumer dies with events that it has not acknowledged, and another one takes over.
+            drop(first);
+            let mut second = connected(places[0]).await;
+            handled.handle(&mut second, EVENTS).await;
+            drop(node);
+        }
+    };
+    within_the_buffer(&discord, kills).await;
     handled.ends = true;
     let _node = start_node(&discord, &data, places);
     let mut last = connected(places[0]).await;

@@ -12,7 +12,10 @@ use harness::{DEADLINE, apolo, free_address, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Beside, Consumer, ack, discord, discord_for_kills, is_event, survive::start_node};
+use super::{
+    Beside, Consumer, ack, discord, discord_for_kills, is_event, survive::start_node,
+    within_the_buffer,
+};
 use crate::relay::damage::cut_in_half;
 
 const SHARDS: u32 = 2;
@@ -123,38 +126,52 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
     let discord = discord_for_kills(SHARDS, 400.0).await;
     let directory = tempfile::tempdir().expect("a directory");
     let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
-    for _ in 0..3 {
-        let _killed_at_the_end = start_node(&discord, &data, places);
-        let mut consumer = subscribed(places[0]).await;
-        let mut told = Told::default();
-        while told.events < EVENTS {
-            let frame = consumer.hear().await.expect("it goes on");
-            told.hear(&mut consumer, &frame).await;
+    let kills = async {
+        for _ in 0..3 {
+            let _killed_at_the_end = start_node(&discord, &data, places);
+            let mut consumer = subscribed(places[0]).await;
+            let mut told = Told::default();
+            while told.events < EVENTS {
+                let frame = consumer.hear().await.expect("it goes on");
+                told.hear(&mut consumer, &frame).await;
+            }
+            assert!(told.unknown.is_empty(), "events before their guilds: {:?}", told.unknown);
         }
-        assert!(told.unknown.is_empty(), "events before their guilds: {:?}", told.unknown);
-    }
-    discord.set_event_rate(0.0);
+    };
+    within_the_buffer(&discord, kills).await;
 
     let _node = start_node(&discord, &data, places);
     let mut first = subscribed(places[0]).await;
     let mut told = Told::default();
     let truth = truth(&discord);
     // Events whose checkpoint the killed node had not committed come again once the shards have resumed.
+    let mut outdated = truth.clone();
     let catches_up = async {
-        let is_whole = |(id, guild): (&GuildId, &Value)| {
-            comparable(shown(&data, *id)) == comparable(guild.clone())
-        };
         loop {
             while let Some(frame) = first.hear_soon().await {
                 told.hear(&mut first, &frame).await;
             }
+            // Each comparison starts a process, and the consumer acknowledges nothing meanwhile.
+            if !has_handled_all(places[1]).await {
+                continue;
+            }
+            while let Some(guild) = outdated.first_entry()
+                && comparable(shown(&data, *guild.key())) == comparable(guild.get().clone())
+            {
+                guild.remove();
+            }
             // A guild is sent as it was before its first unhandled event.
-            if truth.iter().all(is_whole) && has_handled_all(places[1]).await {
+            if outdated.is_empty() && has_handled_all(places[1]).await {
                 break;
             }
         }
     };
-    timeout(DEADLINE, catches_up).await.expect("the copy has all that Discord has sent");
+    let has_caught_up = timeout(DEADLINE, catches_up).await.is_ok();
+    if let Some((id, guild)) = outdated.pop_first() {
+        let resumes = discord.truth().resumes;
+        assert_eq!(comparable(shown(&data, id)), comparable(guild), "after {resumes:?}");
+    }
+    assert!(has_caught_up, "not all events are handled: {:?}", discord.truth().sessions);
     drop(first);
     let (mut last, mut told) = (subscribed(places[0]).await, Told::default());
     while told.guilds.len() < truth.len() {
