@@ -119,7 +119,7 @@ async fn no_event_is_lost_when_node_and_consumer_are_killed() {
             drop(node);
         }
     };
-    within_the_buffer(&discord, kills).await;
+    within_the_buffer(&discord, Box::pin(kills)).await;
     handled.ends = true;
     let _node = start_node(&discord, &data, places);
     let mut last = connected(places[0]).await;

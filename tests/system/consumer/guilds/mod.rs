@@ -138,7 +138,7 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
             assert!(told.unknown.is_empty(), "events before their guilds: {:?}", told.unknown);
         }
     };
-    within_the_buffer(&discord, kills).await;
+    within_the_buffer(&discord, Box::pin(kills)).await;
 
     let _node = start_node(&discord, &data, places);
     let mut first = subscribed(places[0]).await;
