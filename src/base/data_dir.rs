@@ -18,6 +18,9 @@ pub const RESERVED_SPACE: &str = "ballast";
 
 const GIT_IGNORE: &str = ".gitignore";
 
+/// An empty file which says that a bot that the node started has been ready.
+pub const BOT_WAS_READY: &str = "bot-was-ready";
+
 /// The departure marker.
 pub const LEFT: &str = "left";
 
@@ -89,7 +92,7 @@ pub fn is_ours(name: &str) -> bool {
     let is_replaced =
         |name| [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING].contains(&name);
     [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING].contains(&name)
-        || [GIT_IGNORE, "apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
+        || [GIT_IGNORE, BOT_WAS_READY, "apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
         || name.strip_suffix(".new").is_some_and(is_replaced)
         || name.starts_with(QUARANTINE_PREFIX)
 }

@@ -27,7 +27,7 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 24] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 26] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("unchecked-return", PlantedFault::UncheckedReturn),
     ("unleased-resume", PlantedFault::UnleasedResume),
@@ -52,6 +52,8 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 24] = [
     ("unanswered-trial", PlantedFault::UnansweredTrial),
     ("named-last-event", PlantedFault::NamedLastEvent),
     ("unpassed-checkpoint", PlantedFault::UnpassedCheckpoint),
+    ("displacing-client", PlantedFault::DisplacingClient),
+    ("overlapping-holders", PlantedFault::OverlappingHolders),
 ];
 
 /// The part of the runs that have one lasting trouble instead of faults.

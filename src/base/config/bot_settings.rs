@@ -1,6 +1,6 @@
 //! The rows of the table of settings that say how the bot's command is replaced and moved.
 
-use super::{DeployOrder, Invalid, Scope, Setting, value};
+use super::{DeployOrder, Invalid, Scope, Setting, stop_signal, value};
 
 pub(super) const DEPLOY: Setting = Setting {
     key: "deploy",
@@ -61,6 +61,18 @@ pub(super) const RESTART: Setting = Setting {
     show: |config| {
         config.always_restarts.map(|it| if it { "always" } else { "on-failure" }.to_owned())
     },
+};
+
+pub(super) const STOP_SIGNAL: Setting = Setting {
+    key: "stop-signal",
+    env: &["APOLO_STOP_SIGNAL"],
+    placeholder: "SIGNAL",
+    help: "The signal that asks a bot's command to end; pm2 sends SIGINT",
+    expected: "SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 or SIGUSR2",
+    default: Some("SIGTERM"),
+    scope: Scope::Node,
+    set: |config, text| stop_signal::parse(text).map(|signal| config.stop_signal = signal),
+    show: |config| stop_signal::shown(config.stop_signal),
 };
 
 pub(super) const MEMORY: Setting = Setting {

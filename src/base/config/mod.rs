@@ -30,6 +30,7 @@ mod rest_limit;
 mod secret;
 mod settings;
 mod sources;
+mod stop_signal;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -52,6 +53,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::Signal;
 use url::Url;
 
 use crate::model::{Format, GUILDS_PER_SHARD_DEFAULT, Profile, ShardTotal, Token};
@@ -83,6 +85,9 @@ pub struct Config {
     /// Whether a bot that exits with status 0 is started again.
     #[doc(hidden)]
     pub always_restarts: Option<bool>,
+    /// The signal that asks the bot to end.
+    #[doc(hidden)]
+    pub stop_signal: Signal,
     /// The memory in bytes above which a copy of the bot is renewed.
     #[doc(hidden)]
     pub bot_memory: Option<u64>,
@@ -106,6 +111,9 @@ pub struct Config {
     pub runs_bot: bool,
     /// How many bytes of events a shard keeps for processes that are slow or away.
     pub backlog_size: u64,
+    /// How long events wait for a bot that is not connected.
+    #[doc(hidden)]
+    pub backlog_time: Duration,
     /// Consumer groups that every event waits for.
     pub wait_for: Vec<String>,
     /// Token that consumers authenticate with. By default, the node creates one.
@@ -257,6 +265,7 @@ impl Default for Config {
             deploy: DeployOrder::Auto,
             bot_release: None,
             always_restarts: None,
+            stop_signal: Signal::TERM,
             bot_memory: None,
             bot_moves: None,
             web_forward: None,
@@ -265,6 +274,7 @@ impl Default for Config {
             hold_notes: HoldNotes::default(),
             runs_bot: false,
             backlog_size: 0,
+            backlog_time: Duration::ZERO,
             wait_for: Vec::new(),
             bot_token: None,
             quic_addr: any,

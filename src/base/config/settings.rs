@@ -146,6 +146,7 @@ pub const SETTINGS: &[Setting] = &[
     bot_settings::DEPLOY,
     bot_settings::RELEASE,
     bot_settings::RESTART,
+    bot_settings::STOP_SIGNAL,
     bot_settings::MEMORY,
     bot_settings::MOVES,
     bot_settings::WEB_FORWARD,
@@ -200,6 +201,17 @@ pub const SETTINGS: &[Setting] = &[
             value::size(text, 1 << 20..=4 << 30).map(|bytes| config.backlog_size = bytes)
         },
         show: |config| Some(value::shown_size(config.backlog_size)),
+    },
+    Setting {
+        key: "backlog-time",
+        env: &["APOLO_BACKLOG_TIME"],
+        placeholder: "TIME",
+        help: "How long events wait for a bot that is not connected; 0 for a bot that catches up by itself",
+        expected: "0, or a time such as 10min, up to 1day",
+        default: Some("10m"),
+        scope: Scope::Node,
+        set: |config, text| value::span(text, 0..=86_400_000).map(|it| config.backlog_time = it),
+        show: |config| Some(value::shown_span(config.backlog_time)),
     },
     Setting {
         key: "rest-limit",

@@ -88,6 +88,10 @@ pub enum PlantedFault {
     NamedLastEvent,
     /// No heartbeat passes the checkpoint, even if Discord's buffer is full.
     UnpassedCheckpoint,
+    /// A second client of a start takes the claim from the first.
+    DisplacingClient,
+    /// A deploy runs two processes that hold the same file.
+    OverlappingHolders,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
