@@ -1,5 +1,6 @@
 //! Runs the same bot alone and under `apolo run`, and expects the same of its process.
 
+mod as_alone;
 mod deploys;
 mod output;
 mod ports;
