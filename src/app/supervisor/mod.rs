@@ -38,7 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
-use apolo_base::config::{Config, DeployOrder};
+use apolo_base::config::{Config, DeployOrder, Origin};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
 use apolo_consensus::state::copies::{HostCode, HostFindings};
@@ -71,6 +71,8 @@ pub struct BotRules {
     /// Set under `--restart always`.
     restarts_after_success: bool,
     release: Option<String>,
+    /// Set under `--stop-signal`.
+    stop_signal: Option<Signal>,
 }
 
 /// What signals have asked of this program.
@@ -117,8 +119,14 @@ impl BotRules {
             restarts_after_success: config.always_restarts == Some(true),
             memory: config.bot_memory,
             release: config.bot_release.clone(),
+            stop_signal: chosen_stop_signal(config),
         }
     }
+}
+
+/// Without the setting, the bot gets the signal that has told apolo to end, as it would alone.
+fn chosen_stop_signal(config: &Config) -> Option<Signal> {
+    (config.origin("stop-signal") != Origin::Default).then_some(config.stop_signal)
 }
 
 impl Supervisor {
@@ -143,6 +151,13 @@ impl Supervisor {
         self.findings.send_modify(|it| it.keeps_copies = rules.keeps_copies);
         self.code.send_modify(|it| it.release.clone_from(&rules.release));
         Self { last_call: node.last_call.clone(), node: Some(node), rules, ..self }
+    }
+
+    /// Follows `--stop-signal` without a node.
+    #[cfg(feature = "simulator")]
+    pub(crate) fn with_stop_signal(mut self, config: &Config) -> Self {
+        self.rules.stop_signal = chosen_stop_signal(config);
+        self
     }
 
     /// Gives the bot the signals of this program.

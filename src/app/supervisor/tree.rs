@@ -23,17 +23,23 @@ const ENDED_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct ProcessTree {
     pub(super) process: Box<dyn LaunchedProcess>,
+    /// Replaces each signal that asks them to end.
+    stop_signal: Option<Signal>,
     is_signalled: bool,
 }
 
 impl ProcessTree {
-    pub(super) const fn new(process: Box<dyn LaunchedProcess>) -> Self {
-        Self { process, is_signalled: false }
+    pub(super) const fn new(
+        process: Box<dyn LaunchedProcess>,
+        stop_signal: Option<Signal>,
+    ) -> Self {
+        Self { process, stop_signal, is_signalled: false }
     }
 
     pub(super) async fn stop(&mut self, signal: Signal) {
+        let signal = self.chosen(signal);
         // Many programs take a second signal as the wish to end at once.
-        if !std::mem::replace(&mut self.is_signalled, true) {
+        if !std::mem::replace(&mut self.is_signalled, true) || signal == Signal::KILL {
             self.process.signal(signal);
         }
         let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
@@ -48,6 +54,10 @@ impl ProcessTree {
             self.process.signal(Signal::KILL);
             let _ = timeout(DIES_WITHIN, self.all_ended()).await;
         }
+    }
+
+    fn chosen(&self, usual: Signal) -> Signal {
+        self.stop_signal.filter(|_| usual != Signal::KILL).unwrap_or(usual)
     }
 
     async fn all_ended(&mut self) {

@@ -17,6 +17,20 @@ async fn a_bot_gets_its_own_signal_and_has_rest_until_it_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_stop_signal_ends_the_bot_in_a_deploy_and_when_apolo_ends() {
+    let bot = BotFolder::new().await;
+    let mut line = bot.start("$APOLO run --stop-signal int --deploy stop-first -- sh bot.sh");
+    bot.pid("pid", 0).await;
+
+    line.signal(Signal::HUP);
+    bot.pid("pid", 1).await;
+    line.signal(Signal::TERM);
+
+    assert_eq!(line.status().await, Some(0));
+    assert_eq!(bot.reported("signal"), ["INT", "INT"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bot_without_a_signal_handler_gets_no_event_twice_over_a_restart() {
     if !has_discord_js() {
         return;

@@ -117,6 +117,7 @@ pub(super) async fn run(
     say(format_args!("dashboard  http://{}/", children[0].addr))?;
     let balancer = open_gateway(&config, &children, seen.clone(), arguments).await?;
     let own_bot = arguments.bot(balancer.as_ref().map(|(address, _)| *address))?;
+    let own_bot = own_bot.map(|(bot, guard)| (bot.with_stop_signal(&config), guard));
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
     if let Some(log) = log {
