@@ -55,8 +55,11 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
     /// Waits for the end of the first one. Cancel safe.
     fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>>;
 
-    /// Lets SIGKILL also reach the present descendants that have a process group of their own, such as a browser.
-    fn include_descendants(&mut self) {}
+    /// Sends a signal to the descendants in other process groups, such as a browser, unless an earlier call has found
+    /// them. From then on, they count as survivors, and SIGKILL reaches them. Returns whether it has found any.
+    fn signal_detached(&mut self, _signal: Signal) -> bool {
+        false
+    }
 
     /// Whether any has outlived the first one.
     fn has_survivors(&self) -> bool {

@@ -98,7 +98,7 @@ impl StartedProcess {
         // A blocked process can't end its own children.
         let silent_since = self.claims.signs().unanswered_since;
         if self.life.is_hung() || silent_since.is_some_and(|it| it.elapsed() >= FINISHES_FOR) {
-            self.tree.process.include_descendants();
+            self.tree.signal_detached(signal);
         }
         self.tree.stop(signal).await;
     }

@@ -217,8 +217,8 @@ impl Supervision {
         if *self.pauses.borrow() {
             // It can finish no events.
             if let Some(paused) = &mut self.running {
-                paused.tree.process.include_descendants();
-                paused.end(Signal::KILL).await;
+                paused.bar = paused.claims.bar();
+                paused.tree.kill_paused().await;
             }
             return;
         }

@@ -10,7 +10,8 @@ use apolo_base::log::warn;
 /// How long a process may take to end after its signal, as in Docker.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long it may then take after SIGTERM, if its signal was another one. A shell's background jobs ignore SIGINT.
+/// How long a last signal may take: SIGTERM after another one, or the first for a detached child. A shell's background
+/// jobs ignore SIGINT.
 const TERMINATES_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long a killed process may take to release its ports and locks.
@@ -43,17 +44,36 @@ impl ProcessTree {
             self.process.signal(signal);
         }
         let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
-        if ended.is_err() && signal != Signal::TERM {
-            self.process.signal(Signal::TERM);
-            ended = timeout(TERMINATES_WITHIN, self.all_ended()).await;
+        if ended.is_err() {
+            let has_detached = self.process.signal_detached(signal);
+            if signal != Signal::TERM {
+                self.process.signal(Signal::TERM);
+            }
+            if has_detached || signal != Signal::TERM {
+                ended = timeout(TERMINATES_WITHIN, self.all_ended()).await;
+            }
         }
         if ended.is_err() {
             let seconds = ENDS_WITHIN.as_secs();
             warn!("the bot is still running {seconds} s after its signal to end, and is killed");
-            self.process.include_descendants();
+            self.process.signal_detached(Signal::KILL);
             self.process.signal(Signal::KILL);
             let _ = timeout(DIES_WITHIN, self.all_ended()).await;
         }
+    }
+
+    /// Kills paused processes. Their detached children still run, and get time to end.
+    pub(super) async fn kill_paused(&mut self) {
+        if self.signal_detached(Signal::TERM) {
+            sleep(TERMINATES_WITHIN).await;
+        }
+        self.stop(Signal::KILL).await;
+    }
+
+    /// Asks the detached children to end, for a process that can't. Returns whether there are any.
+    pub(super) fn signal_detached(&mut self, signal: Signal) -> bool {
+        let signal = self.chosen(signal);
+        self.process.signal_detached(signal)
     }
 
     fn chosen(&self, usual: Signal) -> Signal {

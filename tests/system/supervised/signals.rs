@@ -183,3 +183,43 @@ async fn a_child_with_its_own_session_ends_when_the_bot_has_to_be_killed() {
 
     has_ended(browser).await;
 }
+
+/// A child that reports SIGTERM, and then ends.
+const DETACHED_CHILD: &str =
+    "trap 'echo signal TERM >>output; exit' TERM; echo child $$ >>output; sleep 90 & wait";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_detached_child_gets_sigterm_before_its_bot_is_killed() {
+    let bot = BotFolder::new().await;
+    bot.write("child.sh", DETACHED_CHILD);
+    bot.write("bot.sh", "setsid sh child.sh & trap '' TERM; echo pid $$; wait; read -r line");
+    let mut line = bot.start(&format!("{RUN} sh bot.sh"));
+    bot.pid("pid", 0).await;
+    bot.pid("child", 0).await;
+
+    line.signal(Signal::TERM);
+
+    assert_eq!(line.status().await, Some(0));
+    assert_eq!(bot.reported("signal"), ["TERM"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_detached_child_of_a_busy_bot_gets_sigterm_in_a_deploy() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("child.sh", DETACHED_CHILD);
+    bot.write("version", "careless");
+    bot.write("bot.sh", "[ -e started ] || setsid sh child.sh & exec node $BOT");
+    let line = bot.start(&format!("{RUN} sh bot.sh"));
+    let (busy, child) = (bot.pid("ready", 0).await, bot.pid("child", 0).await);
+    bot.message_reaches(busy).await;
+    bot.write("started", "");
+
+    kill_process(busy, Signal::STOP).unwrap();
+    line.signal(Signal::HUP);
+
+    has_ended(child).await;
+    assert_eq!(bot.reported("signal"), ["TERM"]);
+}

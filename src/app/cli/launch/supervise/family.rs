@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fs};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::app::supervisor::ProcessUsage;
 
 /// Linux shows times in these ticks on all common architectures.
@@ -13,24 +15,41 @@ const LISTENS: &str = "0A";
 /// A process.
 #[derive(Debug)]
 pub(super) struct ProcessEntry {
-    pub(super) id: i32,
+    id: i32,
     parent: i32,
+    pub(super) group: u32,
     session: u32,
     /// Tells it from a later process with the same id.
-    pub(super) started: u64,
+    started: u64,
+    is_zombie: bool,
     /// Its processor time, with that of its ended children.
     ticks: u64,
 }
 
 impl ProcessEntry {
-    pub(super) fn read(id: i32) -> Option<Self> {
+    fn read(id: i32) -> Option<Self> {
         let line = fs::read(format!("/proc/{id}/stat")).ok()?;
         // The program's name comes before these fields, and may contain any byte.
         let fields = str::from_utf8(line.rsplit(|it| *it == b')').next()?).ok()?;
         let field = |nth| fields.split_whitespace().nth(nth);
         let (parent, session) = (field(1)?.parse().ok()?, field(3)?.parse().ok()?);
         let ticks = (11..15).filter_map(|nth| field(nth)?.parse::<u64>().ok()).sum();
-        Some(Self { id, parent, session, started: field(19)?.parse().ok()?, ticks })
+        let (group, started) = (field(2)?.parse().ok()?, field(19)?.parse().ok()?);
+        Some(Self { id, parent, group, session, started, is_zombie: field(0)? == "Z", ticks })
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        (self.id, self.started) == (other.id, other.started)
+    }
+
+    /// Whether it has not ended since it was read.
+    pub(super) fn runs(&self) -> bool {
+        Self::read(self.id).is_some_and(|now| now.is_same(self) && !now.is_zombie)
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        let same = Self::read(self.id).filter(|now| now.is_same(self));
+        let _ = same.and_then(|it| Pid::from_raw(it.id)).map(|it| kill_process(it, signal));
     }
 
     /// Its own memory, also that in swap, and the files that it has mapped, in KiB.

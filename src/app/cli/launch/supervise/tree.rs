@@ -28,8 +28,8 @@ use crate::app::supervisor::{LaunchedProcess, PortReader};
 pub(super) struct ProcessGroup {
     child: Child,
     group: Pid,
-    /// Further processes that SIGKILL has to reach.
-    descendants: Vec<ProcessEntry>,
+    /// The descendants in other groups that have been asked to end.
+    detached: Vec<ProcessEntry>,
     /// `None` if their folder could not be created. The bot works without it.
     reports: Option<Arc<ProcessReports>>,
     terminal: Option<TerminalUse>,
@@ -56,7 +56,7 @@ impl ProcessGroup {
         Ok(Self {
             child,
             group,
-            descendants: Vec::new(),
+            detached: Vec::new(),
             reports,
             terminal,
             output: PassedOutput::default(),
@@ -80,7 +80,7 @@ impl LaunchedProcess for ProcessGroup {
     }
 
     fn has_survivors(&self) -> bool {
-        test_kill_process_group(self.group).is_ok()
+        test_kill_process_group(self.group).is_ok() || self.detached.iter().any(ProcessEntry::runs)
     }
 
     fn ports(&self) -> Option<PortReader> {
@@ -88,8 +88,14 @@ impl LaunchedProcess for ProcessGroup {
         Some(Arc::new(move || reports.ports()))
     }
 
-    fn include_descendants(&mut self) {
-        self.descendants.extend(family(self.id()));
+    fn signal_detached(&mut self, signal: Signal) -> bool {
+        let mut found = family(self.id());
+        found
+            .retain(|it| it.group != self.id() && !self.detached.iter().any(|old| old.is_same(it)));
+        found.iter().for_each(|it| it.signal(signal));
+        let has_any = !found.is_empty();
+        self.detached.extend(found);
+        has_any
     }
 
     fn signal(&mut self, signal: Signal) {
@@ -99,9 +105,8 @@ impl LaunchedProcess for ProcessGroup {
         {
             self.terminal.iter_mut().for_each(TerminalUse::keep_present_modes);
         }
-        for known in self.descendants.extract_if(.., |_| signal == Signal::KILL) {
-            let same = ProcessEntry::read(known.id).filter(|it| it.started == known.started);
-            let _ = same.and_then(|it| Pid::from_raw(it.id)).map(|it| kill_process(it, signal));
+        if signal == Signal::KILL {
+            self.detached.iter().for_each(|it| it.signal(signal));
         }
         // A very young process has not begun its session yet.
         if kill_process_group(self.group, signal).is_err() && self.child.id().is_some() {
