@@ -2,6 +2,7 @@
 
 mod as_alone;
 mod deploys;
+mod life;
 mod output;
 mod ports;
 mod signals;

@@ -9,6 +9,9 @@ use crate::app::supervisor::ProcessUsage;
 /// Linux shows times in these ticks on all common architectures.
 const TICK_MS: u64 = 10;
 
+/// The flag of a process that was forked, and has started no program of its own.
+const FORKED_WITHOUT_EXEC: u32 = 0x40;
+
 /// The state of a TCP socket that listens.
 const LISTENS: &str = "0A";
 
@@ -22,6 +25,8 @@ pub(super) struct ProcessEntry {
     /// Tells it from a later process with the same id.
     started: u64,
     is_zombie: bool,
+    /// Whether it may share its memory with its parent.
+    is_fork: bool,
     /// Its processor time, with that of its ended children.
     ticks: u64,
 }
@@ -35,7 +40,9 @@ impl ProcessEntry {
         let (parent, session) = (field(1)?.parse().ok()?, field(3)?.parse().ok()?);
         let ticks = (11..15).filter_map(|nth| field(nth)?.parse::<u64>().ok()).sum();
         let (group, started) = (field(2)?.parse().ok()?, field(19)?.parse().ok()?);
-        Some(Self { id, parent, group, session, started, is_zombie: field(0)? == "Z", ticks })
+        let is_zombie = field(0)? == "Z";
+        let is_fork = field(6)?.parse::<u32>().ok()? & FORKED_WITHOUT_EXEC != 0;
+        Some(Self { id, parent, group, session, started, is_zombie, is_fork, ticks })
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -53,13 +60,28 @@ impl ProcessEntry {
     }
 
     /// Its own memory, also that in swap, and the files that it has mapped, in KiB.
-    fn memory(&self) -> (u64, u64) {
-        let status = fs::read(format!("/proc/{}/status", self.id)).unwrap_or_default();
-        let status = String::from_utf8_lossy(&status);
-        let read = |name| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
-        let sum = |names: [&'static str; 2]| names.into_iter().filter_map(read).sum();
-        (sum(["RssAnon:", "VmSwap:"]), sum(["RssFile:", "RssShmem:"]))
+    ///
+    /// Reading its share of each page takes about 20 ms for each GiB, so only forks and their parents are read that way.
+    fn memory(&self, family: &[Self]) -> (u64, u64) {
+        let read = |file| {
+            let bytes = fs::read(format!("/proc/{}/{file}", self.id)).unwrap_or_default();
+            String::from_utf8_lossy(&bytes).into_owned()
+        };
+        let is_shared = self.is_fork || family.iter().any(|it| it.is_fork && it.parent == self.id);
+        memory_in(&read("status"), &if is_shared { read("smaps_rollup") } else { String::new() })
     }
+}
+
+/// Without `shares`, each page counts in full. Linux shows them from 5.3 on, and not for another user's process.
+fn memory_in(status: &str, shares: &str) -> (u64, u64) {
+    let sum = |text: &str, names: [&str; 2]| {
+        let read =
+            |name: &str| text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+        Some(read(names[0])? + read(names[1]).unwrap_or(0))
+    };
+    let own =
+        sum(shares, ["Pss_Anon:", "SwapPss:"]).or_else(|| sum(status, ["RssAnon:", "VmSwap:"]));
+    (own.unwrap_or(0), sum(status, ["RssFile:", "RssShmem:"]).unwrap_or(0))
 }
 
 /// The processes of a session, and their descendants.
@@ -78,7 +100,7 @@ pub(super) fn family(session: u32) -> Vec<ProcessEntry> {
 /// The children of a sharding manager map the same files, so those count once.
 pub(super) fn usage(session: u32) -> Option<ProcessUsage> {
     let family = family(session);
-    let memory = family.iter().map(ProcessEntry::memory);
+    let memory = family.iter().map(|it| it.memory(&family));
     let (own, mapped) = memory.reduce(|sum, it| (sum.0 + it.0, sum.1.max(it.1)))?;
     let processor_ms = family.iter().map(|it| it.ticks * TICK_MS).sum();
     Some(ProcessUsage { memory_bytes: (own + mapped) << 10, processor_ms })
@@ -102,4 +124,25 @@ pub(super) fn listening_ports(session: Option<u32>) -> Vec<u16> {
         u16::from_str_radix(port, 16).ok()
     });
     ports.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STATUS: &str = "RssAnon:\t800 kB\nRssFile:\t30 kB\nRssShmem:\t4 kB\nVmSwap:\t80 kB\n";
+
+    #[test]
+    fn a_fork_counts_with_its_share_of_memory_and_swap() {
+        let shares = "Pss: 207 kB\nPss_Anon: 200 kB\nSwap: 80 kB\nSwapPss: 20 kB\n";
+
+        assert_eq!(memory_in(STATUS, shares), (220, 34));
+    }
+
+    #[test]
+    fn where_linux_shows_no_shares_each_page_counts_in_full() {
+        for shares in ["", "Pss: 207 kB\nSwapPss: 20 kB\n"] {
+            assert_eq!(memory_in(STATUS, shares), (880, 34));
+        }
+    }
 }
