@@ -1,10 +1,15 @@
 //! What the supervisor of a bot needs from the node in its process.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    fs, io::Write as _, net::SocketAddr, os::unix::fs::OpenOptionsExt as _, path::PathBuf,
+    sync::Arc,
+};
 
 use tokio::sync::watch;
 
 use super::{BotOutput, LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
+use apolo_base::data_dir::BOT_WAS_READY;
+use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::NodeId;
 use apolo_consensus::lease::OwnLease;
@@ -33,6 +38,8 @@ pub(crate) struct OwnBotLink {
     registry: ShardRegistry,
     http: PortAddress,
     bot_port: Option<ShownPort>,
+    /// Has the last command that has been ready. Another one in the same folder may be a script that ends by itself.
+    ready_file: PathBuf,
 }
 
 impl Node {
@@ -50,6 +57,7 @@ impl Node {
             registry: self.registry(),
             http: self.http.address(),
             bot_port: self.endpoints.bot_port.as_ref().map(|port| port.shown()),
+            ready_file: self.member.data_dir.join(BOT_WAS_READY),
         }
     }
 }
@@ -88,6 +96,23 @@ impl OwnBotLink {
     pub(crate) fn is_alone(&self) -> bool {
         let keeps_copies = self.states.borrow().keeps_copies(self.id);
         keeps_copies || self.raft.members().borrow().all().count() == 1
+    }
+
+    /// Notes for later starts of this node that the command has been ready.
+    pub(crate) fn note_ready(&self, command: Vec<u8>) {
+        let path = self.ready_file.clone();
+        spawn_blocking(move || {
+            let file =
+                fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+            if let Err(error) = file.and_then(|mut it| it.write_all(&command)) {
+                warn!(%error, "could not note in the data directory that the bot has been ready");
+            }
+        });
+    }
+
+    /// Whether that was noted for this command.
+    pub(crate) fn was_ready(&self, command: &[u8]) -> bool {
+        fs::read(&self.ready_file).is_ok_and(|noted| noted == command)
     }
 
     /// Where the HTTP port is now.

@@ -19,6 +19,11 @@ pub trait Launcher: fmt::Debug + Send + Sync {
     /// If no process could be created.
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>>;
 
+    /// Bytes that tell the command from others, also after a restart of the node.
+    fn command(&self) -> Option<Vec<u8>> {
+        None
+    }
+
     /// What a process and its descendants use. `None` if this machine can't tell. It may block.
     fn usage(&self, _id: u32) -> Option<ProcessUsage> {
         None

@@ -74,6 +74,7 @@ pub(super) struct ProcessLife {
     connected_at: Option<Instant>,
     /// Whether an end at this moment would probably be apolo's doing.
     is_excused: bool,
+    pub(super) has_logged_in: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -128,7 +129,15 @@ impl HangRule {
 impl ProcessLife {
     pub(super) const fn new(rule: HangRule, now: Instant) -> Self {
         let phase = Phase::Unproved { worked: Duration::ZERO };
-        Self { rule, phase, looked_at: now, silence: None, connected_at: None, is_excused: false }
+        Self {
+            rule,
+            phase,
+            looked_at: now,
+            silence: None,
+            connected_at: None,
+            is_excused: false,
+            has_logged_in: false,
+        }
     }
 
     /// Takes the next look. Returns the timeout if the process's silence has just reached it.
@@ -164,6 +173,7 @@ impl ProcessLife {
 
     /// A process may get ready and lose its connection between two looks.
     pub(super) const fn note_connection(&mut self, signs: ProcessSigns, now: Instant) {
+        self.has_logged_in |= !signs.lacks_all_connections;
         if !signs.lacks_connection && (signs.has_guilds || self.connected_at.is_some()) {
             self.connected_at = Some(now);
         }
@@ -316,6 +326,19 @@ mod tests {
 
             assert_eq!(own_ends_after(&life), 2);
         }
+    }
+
+    #[test]
+    fn a_login_is_remembered_after_the_connection_has_ended() {
+        let away = ProcessSigns { lacks_connection: true, lacks_all_connections: true, ..WORKS };
+        let mut life = life(false);
+
+        let logins = [away, WORKS, away].map(|signs| {
+            live(&mut life, 1, signs);
+            life.has_logged_in
+        });
+
+        assert_eq!(logins, [false, true, true]);
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(super) struct Supervision {
     pub(super) ends: EndsInARow,
     /// Whether the command has ever run. After that, a missing file may be part of an update.
     pub(super) has_run: bool,
+    /// Whether the command has been ready since the node has started.
+    was_ready: bool,
     pub(super) state: watch::Sender<BotState>,
     pauses: watch::Receiver<bool>,
     end: BotEnd,
@@ -58,6 +60,7 @@ impl Supervision {
             newest: None,
             ends: EndsInARow::default(),
             has_run: false,
+            was_ready: false,
             state,
             pauses,
             end: BotEnd::Stopped,
@@ -153,6 +156,14 @@ impl Supervision {
         let pid = process.tree.process.id();
         let end = loop {
             let (is_ready, has_passed) = (process.claims.is_ready(), process.has_passed);
+            if is_ready && !self.was_ready {
+                (self.was_ready, self.has_run) = (true, true);
+                self.supervisor.note_ready();
+            }
+            let has_logged_in = process.life.has_logged_in;
+            let has_changed = |it: &ProcessClaims| {
+                it.is_ready() != is_ready || !has_logged_in && !it.signs().lacks_all_connections
+            };
             let state = if is_ready {
                 BotState::Ready { pid, has_passed }
             } else {
@@ -163,7 +174,7 @@ impl Supervision {
                 if let Err(DeployError::EndedOnTrial(end)) = pass_trial(process).await {
                     break end;
                 }
-            } else if let Err(end) = process.until(|it| it.is_ready() != is_ready).await {
+            } else if let Err(end) = process.until(has_changed).await {
                 break end;
             }
         };
@@ -174,7 +185,12 @@ impl Supervision {
             }
             _ => None,
         };
+        let has_logged_in = life.as_ref().is_some_and(|it| it.has_logged_in);
         match status {
+            // Many bots call `exit()` if they can't reach their database.
+            Some(0) if !has_logged_in && (self.was_ready || self.supervisor.was_ready()) => {
+                self.count_crash(format!("{end}, before its login"), life.as_ref());
+            }
             Some(0) if !self.supervisor.rules.restarts_after_success => {
                 return Some(BotEnd::Exited);
             }
@@ -244,6 +260,20 @@ impl Drop for Supervision {
     fn drop(&mut self) {
         (self.running, self.other) = (None, None);
         self.state.send_replace(BotState::Ended(self.end.clone()));
+    }
+}
+
+impl Supervisor {
+    fn note_ready(&self) {
+        if let Some((node, command)) = self.node.as_ref().zip(self.launcher.command()) {
+            node.note_ready(command);
+        }
+    }
+
+    /// Whether the command has been ready at an earlier start of the node.
+    fn was_ready(&self) -> bool {
+        let known = self.node.as_ref().zip(self.launcher.command());
+        known.is_some_and(|(node, command)| node.was_ready(&command))
     }
 }
 

@@ -35,3 +35,38 @@ sys.stdin.read()";
 
     assert!((64..128).contains(&(bytes >> 20)), "{bytes}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_ready() {
+    const CRASH: &str = "exit status: 0, before its login";
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let (run, path) = (format!("{RUN} sh bot.sh"), |name: &str| bot.folder.path().join(name));
+    bot.write("bot.sh", "[ -e away ] || exec node $BOT");
+    bot.write("away", "");
+    assert_eq!(bot.start(&run).status().await, Some(0), "it has never been ready");
+    fs::remove_file(path("away")).unwrap();
+    let mut line = bot.start(&run);
+    let first = bot.pid("ready", 0).await;
+    until("the note", async || path("apolo-data/bot-was-ready").exists()).await;
+
+    bot.write("away", "");
+    kill_process(first, Signal::KILL).unwrap();
+    bot.says(CRASH).await;
+
+    line.signal(Signal::TERM);
+    line.status().await;
+    assert_eq!(bot.start(&format!("{RUN} true")).status().await, Some(0), "another command");
+
+    bot.write("output", "");
+    let mut line = bot.start(&run);
+    bot.says(CRASH).await;
+
+    fs::remove_file(path("away")).unwrap();
+    let last = bot.pid("ready", 0).await;
+    bot.message_reaches(last).await;
+    kill_process(last, Signal::TERM).unwrap();
+    assert_eq!(line.status().await, Some(0), "it has logged in");
+}

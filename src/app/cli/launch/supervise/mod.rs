@@ -16,7 +16,7 @@ pub(in crate::app::cli) use output::flush_bot_output;
 pub(super) use reports::RunningReports;
 pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
 
-use std::io;
+use std::{ffi::OsStr, io};
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -66,6 +66,10 @@ impl Launcher for BotCommand {
             group.output = capture.start(output, group.id(), shard.map(|it| it.index))?;
         }
         Ok(Box::new(group))
+    }
+
+    fn command(&self) -> Option<Vec<u8>> {
+        Some(self.words.join(OsStr::new("\0")).into_encoded_bytes())
     }
 
     fn usage(&self, id: u32) -> Option<ProcessUsage> {
