@@ -70,3 +70,24 @@ async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_rea
     kill_process(last, Signal::TERM).unwrap();
     assert_eq!(line.status().await, Some(0), "it has logged in");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn git_ignores_the_data_directory_and_a_node_that_loses_it_ends_to_be_started_again() {
+    if !works("git --version") {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let git = |words: &str| bot.command(&format!("git {words}")).status().unwrap().success();
+    let mut line = bot.start(&format!("{RUN} sh bot.sh"));
+    bot.pid("pid", 0).await;
+    assert!(git("init --quiet") && git("check-ignore --quiet apolo-data/identity"));
+
+    // The node may write a file while git removes the others.
+    until("the removal", async || git("clean -fdxq apolo-data")).await;
+
+    assert_eq!(line.status().await, Some(1));
+    assert!(bot.said().contains("it was removed or replaced while the node ran"));
+    assert_eq!(bot.reported("signal"), ["TERM"]);
+    let _line = bot.start(&format!("{RUN} sh bot.sh"));
+    bot.pid("pid", 1).await;
+}

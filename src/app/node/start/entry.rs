@@ -22,7 +22,7 @@ use crate::app::node::host::Host;
 use crate::app::node::{
     NodeError,
     admin::startup_status::NodeCore,
-    monitors::{clocks::NodeClocks, space, ticks::Ticks},
+    monitors::{clocks::NodeClocks, directory::DirectoryWatch, space, ticks::Ticks},
 };
 use apolo_base::config::Config;
 use apolo_base::hooks::spawn_blocking;
@@ -304,6 +304,7 @@ impl NodeEntry {
         let member = ClusterMember {
             me,
             cluster,
+            directory: DirectoryWatch::of(&data_dir),
             data_dir,
             boot,
             raft,

@@ -10,7 +10,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{commit::commit, entry::NodeEntry};
-use crate::app::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
+use crate::app::node::{
+    NodeError,
+    monitors::{directory::DirectoryWatch, ticks::Ticks},
+    stop::leave::FORGOTTEN_WITHIN,
+};
 use apolo_base::config::Config;
 use apolo_base::log::{info, warn};
 use apolo_base::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
@@ -34,6 +38,7 @@ pub(in crate::app::node) struct ClusterMember {
     pub(in crate::app::node) me: NodeId,
     pub(in crate::app::node) cluster: ClusterId,
     pub(in crate::app::node) data_dir: PathBuf,
+    pub(super) directory: DirectoryWatch,
     pub(in crate::app::node) boot: BootEpoch,
     pub(in crate::app::node) raft: RaftHandle,
     pub(in crate::app::node) ticks: Ticks,
@@ -120,6 +125,7 @@ impl ClusterMember {
         tokio::select! {
             failure = self.raft.fatal() => NodeError::Failed(failure),
             task = self.vital.panic() => NodeError::Ended(task),
+            error = self.directory.lost() => NodeError::Store(error),
             () = self.raft.is_removed() => NodeError::Removed,
             reason = self.old_copy() => NodeError::OldCopy(reason),
         }
