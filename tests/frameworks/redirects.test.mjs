@@ -63,7 +63,8 @@ describe('a process under `apolo exec`', { concurrency: 2 }, () => {
 
       await run([...command, ...urls], { APOLO_START_ID: '7' });
 
-      assert.deepEqual(node.seen, ['/?v=10&apolo_start=7', '/?apolo_start=7', '/apolo/bot'].map((it) => node.host + it));
+      const seen = node.seen.map((it) => it.replace(/&apolo_pid=\d+&apolo_thread=0&apolo_entry=[\da-f]{8}$/, '&who'));
+      assert.deepEqual(seen, ['/?v=10&apolo_start=7&who', '/?apolo_start=7&who', '/apolo/bot'].map((it) => node.host + it));
     });
   }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -37,7 +37,7 @@ describe("a bot's process", { concurrency: 3 }, () => {
   ];
   for (const [name, command, habits] of [...MAIN, ...OTHERS]) {
     it(`is starting until its ready listener has finished, with ${name}`, async (test) => {
-      const { sockets, until } = await start(test, command, { prepares: '1', ...habits });
+      const { sockets, until, bot } = await start(test, command, { prepares: '1', ...habits });
 
       const waited = (await until(() => sockets[0]?.times[READY_REPORT])) - sockets[0].times[IDENTIFY];
       sockets[0].say(RECONNECT);
@@ -47,6 +47,7 @@ describe("a bot's process", { concurrency: 3 }, () => {
       assert.ok(waited > (['discord.py', 'disnake'].includes(name) ? 2900 : 900), `${waited} ms`);
       assert.deepEqual(sockets.map((it) => it.query), ['apolo_start=7&apolo_starting=1', 'apolo_start=7']);
       assert.equal(sockets[1].times[READY_REPORT], undefined);
+      assert.deepEqual(sockets.map(({ who }) => [who.pid, who.thread]), Array(2).fill([bot.pid, 0]));
     });
   }
 
@@ -76,6 +77,50 @@ describe("a bot's process", { concurrency: 3 }, () => {
     const { sockets, until } = await start(test, [node, '--input-type=commonjs', '--eval', code]);
 
     assert.equal(await until(() => sockets[0]?.query), 'apolo_start=7');
+  });
+
+  it('is starting again with a client that logs in after another one has logged out', async (test) => {
+    const { sockets, until } = await start(test, [node, here('bots/two_clients.mjs')]);
+
+    const waited = (await until(() => sockets[1]?.times[READY_REPORT])) - sockets[1].times[IDENTIFY];
+
+    assert.ok(waited > 900, `${waited} ms`);
+    assert.deepEqual(sockets[0].who, sockets[1].who);
+  });
+
+  it("is neither ready nor dead when a client in another of Python's threads is", async (test) => {
+    const { sockets, until, bot, cwd, output } = await start(test, [PYTHON[0], here('bots/two_clients.py')]);
+    const aliveAt = () => statSync(join(cwd, `alive-${bot.pid}`)).mtimeMs;
+
+    await until(() => output().includes('posted') && sockets[0].times[READY_REPORT]);
+    const before = aliveAt();
+
+    assert.ok(sockets[0].times[READY_REPORT] - sockets[1].times[IDENTIFY] > 900);
+    assert.deepEqual(sockets[0].who, sockets[1].who);
+    await until(() => aliveAt() > before);
+  });
+
+  for (const [mode, command, differs] of [
+    ['process', [node, here('bots/asking_shards.mjs')], 'pid'],
+    ['worker', [node, here('bots/asking_shards.mjs')], 'thread'],
+    ...['fork', ...rare('spawn')].map((it) => [it, [PYTHON[0], here('bots/forks.py')], 'pid']),
+  ]) {
+    it(`names two children by one entry file and their own ${differs}, in mode ${mode}`, async (test) => {
+      const { sockets, until } = await start(test, [...command, mode]);
+
+      const [one, other] = (await until(() => sockets.length === 2 && sockets)).map((it) => it.who);
+
+      assert.deepEqual(Object.keys(one).filter((it) => one[it] !== other[it]), [differs]);
+    });
+  }
+
+  it('names a worker by its own entry file', async (test) => {
+    const code = `new (require('node:worker_threads').Worker)('./answers.mjs', { execArgv: [] }); import('./answers.mjs')`;
+    const { sockets, until } = await start(test, [node, 'main.cjs'], { 'main.cjs': code });
+
+    await until(() => sockets.length === 2);
+
+    assert.notEqual(sockets[0].who.entry, sockets[1].who.entry);
   });
 
   it('keeps its listeners, and survives a rejection that it handles', async (test) => {
@@ -128,6 +173,7 @@ async function start(test, [program, ...args], habits = {}, asks = (url) => url.
   symlinkSync(here('../libraries/node_modules'), join(cwd, 'node_modules'));
   for (const [name, text] of Object.entries(habits)) writeFileSync(join(cwd, name), text);
   const env = {
+    APOLO_ALIVE_DIR: cwd,
     APOLO_GATEWAY_URL: `http://127.0.0.1:${port}`,
     APOLO_START_ID: '7',
     BOTS_OWN_TOKEN: TOKEN,
@@ -151,10 +197,10 @@ async function start(test, [program, ...args], habits = {}, asks = (url) => url.
     }
     return condition();
   }
-  return { sockets, until, bot, output: () => output };
+  return { sockets, until, bot, cwd, output: () => output };
 }
 
-/** Serves a bot without guilds. Each socket has apolo's part of its `query`, and the `times` of the opcodes it has got. */
+/** Serves a bot without guilds. Each socket has `who` connects, the rest of apolo's `query`, and the `times` of opcodes. */
 async function listen(test, port, asks) {
   const [sockets, url] = [[], `ws://127.0.0.1:${port}`];
   const user = { id: '1', username: 'bot', discriminator: '0', avatar: null, mfa_enabled: false, flags: 0 };
@@ -172,7 +218,9 @@ async function listen(test, port, asks) {
       socket.send(request.url.includes('zlib-stream') ? Buffer.from([...header, ...stored]) : text);
       header = [];
     };
-    sockets.push(Object.assign(socket, { say, times: {}, query: /apolo_.*/.exec(request.url)?.[0] }));
+    const [named, pid, thread, entry] = /&apolo_pid=(\d+)&apolo_thread=(\d+)&apolo_entry=([\da-f]{8})/.exec(request.url);
+    const query = /apolo_.*/.exec(request.url)[0].replace(named, '');
+    sockets.push(Object.assign(socket, { say, times: {}, query, who: { pid: Number(pid), thread: Number(thread), entry } }));
     say(10, { heartbeat_interval: 10_000, _trace: ['apolo'], awaits_ready: asks(request.url) || undefined });
     socket.on('message', (text) => {
       const { op, d } = JSON.parse(text);

@@ -6,7 +6,7 @@
 // - It gives discord.js the shard in APOLO_BOT_SHARD.
 // - It removes the libraries' own pauses between identifies, because the node has no limit on them.
 // - It delays a `ShardingManager`'s questions to its children until they have all started.
-// - It tells the node which start this process belongs to, and when it is ready for events.
+// - It tells the node which start, process and thread a client belongs to, and when it is ready for events.
 // - It answers the node's pings only while the thread with the bot's handlers runs.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
 // - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
@@ -65,10 +65,12 @@ const reported = new Set();
 /** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
 const connections = new Map();
 let crashedAt = -Infinity;
-/** `unknown` until a known library connects, then `starting`, then `ready`. */
-let phase = 'unknown';
-const readyHooks = new Set();
-const watchedClients = new WeakSet();
+/** A promise for each client that is starting. No connection tells its client, so a new one waits for all of these. */
+const starts = new Set();
+const watchedClients = new WeakMap();
+let hasKnownClient = false;
+/** Only in a thread of a `WorkerShardingStrategy`: the result of `nameThread` in the client's thread. */
+let clientThread;
 /** Only in a thread of a `WorkerShardingStrategy`: calls its argument once the client's thread has answered. */
 let askClientThread;
 let isServingThreads = false;
@@ -196,7 +198,7 @@ function adaptWs(socket) {
     followEvents(socket);
     answerHello(socket, data);
     if (askClientThread) delayPongs(socket);
-    else if (phase !== 'unknown') openDispatchFile(socket, data);
+    else if (hasKnownClient) openDispatchFile(socket, data);
   });
 }
 
@@ -248,24 +250,42 @@ function adaptShard(shard) {
   before(shard, 'connect', () => watchReady(shard.client));
 }
 
-/** The process is starting until the listeners of its first ready event have finished. */
+/** A client is starting from its login until the listeners of its first ready event have finished. */
 function watchReady(client) {
-  if (phase === 'ready' || !client?._events || watchedClients.has(client)) return;
-  watchedClients.add(client);
+  if (!client?._events) return;
+  if (watchedClients.has(client)) return watchedClients.get(client)();
   reportLife();
-  phase = 'starting';
+  hasKnownClient = true;
   const results = [];
   let timer;
+  let endStart = beginStart();
+  const end = () => (endStart = void endStart?.());
+  // A login that has failed may be tried again.
+  watchedClients.set(client, () => timer || (endStart ??= beginStart()));
+  for (const name of ['destroy', 'disconnect']) if (client[name]) before(client, name, () => timer || end());
   around(client, 'emit', (emit, name) => {
-    if (phase === 'ready' || !READY_EVENTS.includes(name)) return emit();
+    if (!endStart || !READY_EVENTS.includes(name)) return emit();
     const deadline = performance.now() + READY_MS_MAX;
     timer ??= timers.setInterval(() => {
       if (results.some(isPending) && performance.now() < deadline) return;
       timers.clearInterval(timer);
-      becomeReady();
+      end();
     }, READY_POLL_MS).unref();
     return collectResults(client, name, emit, results);
   });
+}
+
+/** Returns the function that ends the start. */
+function beginStart() {
+  let resolve;
+  const start = new Promise((it) => (resolve = it));
+  starts.add(start);
+  publishClientThread();
+  return () => {
+    starts.delete(start);
+    publishClientThread();
+    resolve();
+  };
 }
 
 /**
@@ -303,32 +323,21 @@ function isPending(result) {
   return types.isPromise(result) && /^[^{]*\{\s*<pending>/.test(inspect(result, options));
 }
 
-function becomeReady() {
-  phase = 'ready';
-  readyHooks.forEach((hook) => hook());
-  readyHooks.clear();
-}
-
 /** Reports ready if the node asks for that. An older node would close the connection. */
 function answerHello(socket, hello) {
   if (!headOf(hello).includes('"awaits_ready":true')) return;
-  const send = () => socket.readyState === socket.OPEN && socket.send('{"op":100,"d":null}');
-  if (phase === 'ready') send();
-  else readyHooks.add(send);
-  socket.addEventListener('close', () => readyHooks.delete(send));
+  Promise.all(starts).then(() => socket.readyState === socket.OPEN && socket.send('{"op":100,"d":null}'));
 }
 
 /** Gives each new thread a channel. On it, this thread echoes each message, and says when it is ready. */
 function serveSocketThreads() {
   if (isServingThreads || globalThis.Bun || globalThis.Deno) return;
   isServingThreads = true;
-  const publishPhase = () => threads.setEnvironmentData('apolo-phase', phase);
-  publishPhase();
-  readyHooks.add(publishPhase);
+  publishClientThread();
   process.on('worker', (worker) => {
     const channel = openChannel(worker.threadId, (data) => setImmediate(post, data));
     const post = (data = 'ready') => channel.onmessage && channel.postMessage(data);
-    if (phase === 'starting') readyHooks.add(post);
+    Promise.all(starts).then(() => post());
     worker.once('exit', () => {
       channel.onmessage = null;
       channel.close();
@@ -336,16 +345,21 @@ function serveSocketThreads() {
   });
 }
 
+function publishClientThread() {
+  if (isServingThreads) threads.setEnvironmentData('apolo-client', { name: nameThread(), isStarting: starts.size > 0 });
+}
+
 /** The other end of that channel, in a thread that has only sockets. */
 function followClientThread() {
-  const inherited = threads.getEnvironmentData?.('apolo-phase');
+  const inherited = threads.getEnvironmentData?.('apolo-client');
   if (!inherited) return;
   // Threads that this one starts have no channel.
-  threads.setEnvironmentData('apolo-phase', undefined);
+  threads.setEnvironmentData('apolo-client', undefined);
   if (!threads.workerData?.gatewayInformation) return;
-  phase = inherited;
+  clientThread = inherited.name;
+  const endStart = inherited.isStarting ? beginStart() : undefined;
   const waiting = [];
-  const channel = openChannel(threads.threadId, (data) => (data === 'ready' ? becomeReady() : waiting.shift()()));
+  const channel = openChannel(threads.threadId, (data) => (data === 'ready' ? endStart?.() : waiting.shift()()));
   askClientThread = (callback) => {
     waiting.push(callback);
     // Both ends wait a turn, so that the library's own messages go first.
@@ -623,12 +637,21 @@ function goesToNode(origin, path, isWebSocket) {
   return goes;
 }
 
-/** Adds this process's start and phase to the path of a gateway connection. A request can pass here several times. */
-function pathAtNode(path = '/', isWebSocket, isStarting = phase === 'starting') {
+/** Says in the path of a gateway connection who connects, and whether it is starting. A request can pass here twice. */
+function pathAtNode(path = '/', isWebSocket, isStarting = starts.size > 0) {
   if (!isWebSocket || /^\/apolo\/|[?&]apolo_start/.test(path)) return path;
   const start = variable('APOLO_START_ID');
-  const query = [start && `apolo_start=${start}`, isStarting && 'apolo_starting=1'].filter(Boolean).join('&');
+  const who = start && `apolo_start=${start}&${clientThread ?? nameThread()}`;
+  const query = [who, isStarting && 'apolo_starting=1'].filter(Boolean).join('&');
   return query ? path + (path.includes('?') ? '&' : '?') + query : path;
+}
+
+/** Lets the node tell a child's replacement from a second client. A worker has its own file in `argv` once that runs. */
+function nameThread() {
+  // FNV-1a
+  const hash = Buffer.from(process.argv[1] ?? '').reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5);
+  const entry = (hash >>> 0).toString(16).padStart(8, '0');
+  return `apolo_pid=${process.pid}&apolo_thread=${threads.threadId}&apolo_entry=${entry}`;
 }
 
 /** Creates an empty file. From these files, apolo explains why a bot has not connected. */

@@ -5,7 +5,7 @@
   `Host` header names the node.
 - It gives discord.py and its forks the shard in APOLO_BOT_SHARD.
 - It removes the libraries' own pauses between identifies, because the node has no limit on them.
-- It tells the node which start this process belongs to, and when it is ready for events.
+- It tells the node which start and process a client belongs to, and when it is ready for events.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
 - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
 - It reports the bot's ports, its launcher and the files that it writes. See `supervise/reports.rs`.
@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextvars import ContextVar
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import module_from_spec
 
@@ -35,11 +36,13 @@ GATEWAY_HOST = r"gateway(-[a-z0-9-]+)?\.discord\.gg"
 EVENT_HEAD = r'\{"t":"\w+","s":(\d+),"op":0,'
 HEAD_BYTES = 128
 DISPATCH_FILE = r'"dispatched":"([^"]*/apolo-dispatched-\w+)"'
+READY_REPORT = b'{"op":100,"d":null}'
 # Some ready listeners never end.
 READY_SECONDS_MAX = 5.0
 READY_POLL_SECONDS = 0.01
 # After the usual code 1000, the node would count the events that a crashing bot has read as handled.
 CLOSED_BY_CRASH = 4000
+ALIVE_EVERY_SECONDS = 2.0
 # The libraries' default pause between identifies.
 PAUSE_SECONDS = 5.0
 # As many buckets as a bot can have shards, so that no shard waits for another.
@@ -48,23 +51,19 @@ BUCKETS = 4096
 WRITES_MAX = 1000
 
 reported: set[str] = set()
-alive_timer: Any = None
+# When each event loop that has had a connection has last run.
+alive_at: dict[Any, float] = {}
 exit_hooks: list[Callable[[], None]] = []
 
 
 class Readiness:
-    """With a known library, the process is starting until the listeners of its first ready event have finished."""
+    """A client of a known library is starting until the listeners of its first ready event have finished."""
 
     def __init__(self) -> None:
-        # "unknown" until a known library connects, then "starting", then "ready".
-        self.phase = "unknown"
+        self.is_starting = True
         # The tasks of the ready listeners.
         self.tasks: list[Any] = []
         self.hooks: list[Callable[[], None]] = []
-
-    def begin(self, *_: Any, **options: Any) -> None:
-        if self.phase == "unknown":
-            self.phase = "starting"
 
     def watch_tasks(self) -> None:
         """Polls, because the library may create more tasks, and because the bot would see a task that waits."""
@@ -78,14 +77,15 @@ class Readiness:
             if self.tasks and loop.time() < deadline:
                 loop.call_later(READY_POLL_SECONDS, check)
             elif not is_exiting():
-                self.phase, self.tasks = "ready", []
-                for hook in self.hooks:
-                    hook()
+                self.is_starting, self.tasks = False, []
+                while self.hooks:
+                    self.hooks.pop()()
 
         loop.call_later(READY_POLL_SECONDS, check)
 
 
-readiness = Readiness()
+# That of the client which the present task connects. A process can have several.
+connecting: ContextVar[Readiness | None] = ContextVar("apolo", default=None)
 
 
 class AdaptOnImport:
@@ -125,8 +125,9 @@ def redirect(module: ModuleType) -> None:
             url = module.URL(f"{node.origin()}{url.raw_path_qs}", encoded=True)
             if "Upgrade" in headers and not url.path.startswith("/apolo/"):
                 if START_ID:
-                    url = url.update_query(apolo_start=START_ID)
-                if readiness.phase == "starting":
+                    url = url.update_query(apolo_start=START_ID, **name_process())
+                readiness = connecting.get()
+                if readiness and readiness.is_starting:
                     url = url.update_query(apolo_starting=1)
             # These were chosen for a connection to Discord.
             headers.pop("Host", None)
@@ -134,6 +135,14 @@ def redirect(module: ModuleType) -> None:
         initialize(self, method, url, *args, **options)
 
     module.ClientRequest.__init__ = initialize_for_node
+
+
+def name_process() -> dict[str, object]:
+    """Lets the node tell a child's replacement from a second client. No thread replaces another, so all are 0."""
+    from zlib import crc32
+
+    entry = os.fsencode(getattr(sys.modules.get("__main__"), "__file__", None) or "")
+    return {"apolo_pid": os.getpid(), "apolo_thread": 0, "apolo_entry": f"{crc32(entry):08x}"}
 
 
 def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
@@ -181,23 +190,36 @@ def adapt_discord_py(library: ModuleType) -> None:
 def watch_on_ready(library: ModuleType) -> None:
     """Each listener, also that of a cog, gets its task from `_schedule_event`."""
     from functools import wraps
+    from weakref import WeakKeyDictionary
+
+    # Each client has its own `HTTPClient`.
+    clients: WeakKeyDictionary[Any, Readiness] = WeakKeyDictionary()
+
+    def connect(http: Any, *_: Any, **options: Any) -> None:
+        connecting.set(clients.setdefault(http, Readiness()))
+
+    def starting(client: Any) -> Readiness | None:
+        readiness = clients.get(client.http) if hasattr(client, "http") else None
+        return readiness if readiness and readiness.is_starting else None
 
     try:
         dispatch, schedule = library.Client.dispatch, library.Client._schedule_event
-        before(library.http.HTTPClient, "ws_connect", readiness.begin)
+        before(library.http.HTTPClient, "ws_connect", connect)
     except AttributeError:
         return
 
     @wraps(dispatch)
     def watch_and_dispatch(*args: Any, **options: Any) -> Any:
-        if readiness.phase == "starting" and args[1:2] == ("ready",):
+        readiness = args[1:2] == ("ready",) and starting(args[0])
+        if readiness:
             readiness.watch_tasks()
         return dispatch(*args, **options)
 
     @wraps(schedule)
     def schedule_and_note(*args: Any, **options: Any) -> Any:
         task = schedule(*args, **options)
-        if readiness.phase == "starting" and args[2:3] == ("on_ready",):
+        readiness = args[2:3] == ("on_ready",) and starting(args[0])
+        if readiness:
             readiness.tasks.append(task)
         return task
 
@@ -287,7 +309,7 @@ def adapt_hikari(module: ModuleType) -> None:
 
 
 def watch_started_event(module: ModuleType) -> None:
-    """For this event, hikari's `dispatch` returns one future for all listeners."""
+    """For this event, hikari's `dispatch` returns one future for all listeners. One task dispatches both events."""
     from functools import wraps
 
     try:
@@ -298,9 +320,10 @@ def watch_started_event(module: ModuleType) -> None:
     @wraps(dispatch)
     def dispatch_and_watch(manager: Any, event: Any, *args: Any, **options: Any) -> Any:
         listeners = dispatch(manager, event, *args, **options)
-        if readiness.phase == "unknown" and type(event).__name__ == "StartingEvent":
-            readiness.begin()
-        elif readiness.phase == "starting" and type(event).__name__ == "StartedEvent":
+        readiness = connecting.get()
+        if type(event).__name__ == "StartingEvent":
+            connecting.set(Readiness())
+        elif readiness and type(event).__name__ == "StartedEvent":
             readiness.tasks.append(listeners)
             readiness.watch_tasks()
         return listeners
@@ -311,10 +334,8 @@ def watch_started_event(module: ModuleType) -> None:
 class Connection:
     """How far the bot has come on a gateway connection."""
 
-    def __init__(self, transport: Any, awaits_ready: bool) -> None:
+    def __init__(self, transport: Any) -> None:
         self.transport = transport
-        # Whether the node has asked for a report. An older node would close the connection on one.
-        self.awaits_ready = awaits_ready
         self.process = os.getpid()
         # The sequence numbers of the last event that the library has got, and of the last whose handlers have started.
         self.received = self.started = 0
@@ -349,6 +370,13 @@ class Connection:
                 os.pwrite(self.dispatch_file, sequence.to_bytes(8, "little"), 0)
             except OSError:
                 self.dispatch_file = None
+
+    def report_ready(self) -> None:
+        readiness = connecting.get()
+        if readiness and readiness.is_starting:
+            readiness.hooks.append(lambda: self.send(READY_REPORT))
+        else:
+            self.send(READY_REPORT)
 
     def announce_end(self, sequence: int) -> None:
         """Says that the events up to `sequence` are handled. Older nodes see only a heartbeat."""
@@ -395,11 +423,13 @@ def follow_connections(module: ModuleType) -> None:
                 # This runs just ahead of the tasks that the library now creates for the event.
                 get_running_loop().call_soon(connection.start, connection.received)
         elif '"_trace":["apolo"]' in head:
-            connections[socket] = Connection(socket._writer.transport, '"awaits_ready":true' in head)
+            connections[socket] = Connection(socket._writer.transport)
             file = re.search(DISPATCH_FILE, str(message.data))
             if file and START_ID:
                 connections[socket].open_dispatch_file(file[1])
-            report_ready()
+            # An older node would close the connection on a report.
+            if '"awaits_ready":true' in head:
+                connections[socket].report_ready()
         return message
 
     async def announce_and_close(socket: Any, *, code: int = 1000, **options: Any) -> Any:
@@ -410,12 +440,6 @@ def follow_connections(module: ModuleType) -> None:
             code = CLOSED_BY_CRASH if connection.is_crashing() else code
         return await close(socket, code=code, **options)
 
-    def report_ready() -> None:
-        for connection in list(connections.values()):
-            if connection.awaits_ready and readiness.phase == "ready":
-                connection.awaits_ready = False
-                connection.send(b'{"op":100,"d":null}')
-
     def on_exit() -> None:
         for connection in list(connections.values()):
             connection.announce_end(connection.started)
@@ -424,7 +448,6 @@ def follow_connections(module: ModuleType) -> None:
     module.ClientWebSocketResponse.close = announce_and_close
     atexit.register(on_exit)
     exit_hooks.append(on_exit)
-    readiness.hooks.append(report_ready)
 
 
 def run_exit_hooks(*args: Any, **options: Any) -> None:
@@ -489,16 +512,23 @@ def report(name: str, variable: str = "APOLO_REPORTS") -> None:
 
 
 def report_life() -> None:
-    """For `apolo health --bot`. See `alive.rs`. The timer follows the event loop of the latest connection."""
+    """For `apolo health --bot`. See `alive.rs`. Clients may have their own event loops, and none may be blocked."""
     from asyncio import get_running_loop
+    from time import monotonic
 
-    global alive_timer
-    name = f"alive-{os.getpid()}"
-    reported.discard(name)
-    report(name, "APOLO_ALIVE_DIR")
-    if alive_timer:
-        alive_timer.cancel()
-    alive_timer = get_running_loop().call_later(2, report_life)
+    loop, name = get_running_loop(), f"alive-{os.getpid()}"
+
+    def again() -> None:
+        now = alive_at[loop] = monotonic()
+        for closed in [it for it in alive_at.copy() if it.is_closed()]:
+            alive_at.pop(closed, None)
+        if all(now < at + 2 * ALIVE_EVERY_SECONDS for it, at in alive_at.copy().items() if it.is_running()):
+            reported.discard(name)
+            report(name, "APOLO_ALIVE_DIR")
+        loop.call_later(ALIVE_EVERY_SECONDS, again)
+
+    if loop not in alive_at:
+        again()
 
 
 def report_of_process(name: str) -> None:
@@ -594,6 +624,7 @@ def adapt() -> None:
     # These end the process without `atexit`. The other forms of `exec` call them.
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
+    os.register_at_fork(after_in_child=alive_at.clear)
     follow_writes()
     pass_on_to_children()
     if BOT_SHARD:
