@@ -1,0 +1,13 @@
+// Fills a cache when it is ready, as an invite tracker does: here with all members of each guild.
+import { GatewayIntentBits } from "discord.js";
+import { client, on, options, post, run } from "./plain.mjs";
+
+let incomplete;
+options.intents.push(GatewayIntentBits.GuildMembers);
+on("ready", async () => {
+  const guilds = [...client.guilds.cache.values()];
+  await Promise.all(guilds.map((guild) => guild.members.fetch()));
+  incomplete = guilds.filter((guild) => guild.members.cache.size !== guild.memberCount).length;
+});
+on("check", () => post(`due ${incomplete} guilds lack members`));
+await run();

@@ -1,0 +1,4 @@
+// Keeps nothing, and only answers.
+import { run } from "./plain.mjs";
+
+await run();
