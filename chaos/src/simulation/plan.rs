@@ -14,6 +14,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 use super::buffer::{BufferRules, WhenFull};
 use super::faults::Fault;
 use super::load::process::Habits;
+use super::load::second_client::SecondClient;
 use super::scenarios::Scenario;
 use super::troubles::Trouble;
 
@@ -67,6 +68,9 @@ const RESHARDING_SHARE: f64 = 0.25;
 
 /// The part of the runs with processes in which these read many guilds slowly.
 const SLOW_READER_SHARE: f64 = 0.25;
+
+/// The part of the runs with a supervised bot in which it logs in twice.
+const SECOND_CLIENT_SHARE: f64 = 0.4;
 
 /// What the command line chooses instead of the seed.
 #[derive(Clone, Copy, Debug)]
@@ -258,6 +262,10 @@ impl Plan {
             self.habits.start = Duration::from_secs(one_of(random, &[0, 0, 2, 6]));
             self.habits.cleanup = Duration::from_secs(one_of(random, &[0, 0, 1, 9]));
             self.habits.has_manager = random.random();
+            let after_ready = Some(Duration::from_secs(one_of(random, &[0, 0, 3])));
+            let stays = one_of(random, &[None, None, Some(Duration::from_secs(2))]);
+            let client = SecondClient { intents: 0, after_ready, stays };
+            self.habits.second_client = random.random_bool(SECOND_CLIENT_SHARE).then_some(client);
         }
     }
 

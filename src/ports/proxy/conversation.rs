@@ -10,18 +10,18 @@ use super::{
     GatewayPort,
     connection::{
         accepted::{Accepted, GatewayConnection},
-        admission::{self, Refusal},
-        bot_payload::{BotPayload, Identify, Resume},
+        admission,
+        bot_payload::{BotPayload, Command, Identify, Resume},
         frames::{self, BotDisconnect, BotFrame, Socket},
         socket::{BotMessage, BotSocket},
     },
-    session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
+    session::{BotSession, ExtraClient, LEASE_MISSED_MAX, ProcessMemory},
     supervised::DispatchFile,
     traffic,
 };
 use crate::relay::OwnTicket;
 use apolo_base::log::{info, warn};
-use apolo_base::model::SessionId;
+use apolo_base::model::{IdentifyFields, SessionId};
 use apolo_consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 
 /// How long a connection may stay without showing the token.
@@ -33,7 +33,7 @@ const IDENTIFIES_WITHIN: Duration = Duration::from_secs(60);
 /// A waiting process that sends no heartbeat for this long is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a displaced process may keep running before the log warns of it.
+/// How long a displaced process may keep running before the log and the status warn of it.
 const DISPLACED_WARN_AFTER: Duration = Duration::from_secs(60);
 
 /// How often a waiting connection checks the lease and the lists of guilds.
@@ -53,8 +53,15 @@ impl<'a> GatewayConnection<'a> {
     pub(super) async fn serve(gateway: &'a GatewayPort, socket: Socket, accepted: Accepted<'a>) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
         let dispatched = accepted.start.and_then(|_| DispatchFile::create());
-        let mut connection =
-            Self { gateway, socket, accepted, dispatched, commands: Vec::new(), wanted: None };
+        let mut connection = Self {
+            gateway,
+            socket,
+            accepted,
+            dispatched,
+            commands: Vec::new(),
+            wanted: None,
+            client: None,
+        };
         // In this task, each write would wake the task itself, and tokio then wakes another thread too.
         let _io = AbortOnDropHandle::new(tokio::spawn(io));
         let Err(end) = Box::pin(connection.talk()).await;
@@ -75,44 +82,72 @@ impl<'a> GatewayConnection<'a> {
         self.socket.write(frames::gateway_hello(self.accepted.is_starting, file));
         let (mut within, mut working) = (TOKEN_WITHIN, None);
         loop {
-            // 1. Let the process wait for its bot shard.
             let first = self.first_payload(Instant::now() + within).await?;
             if let Some(file) = &mut self.dispatched {
                 file.remove_name();
             }
-            let ticket = self.gateway.relay.ticket();
             let token = match &first {
                 Opening::Identify(identify) => &identify.token,
                 Opening::Resume(resume) => &resume.token,
             };
             admission::check_token(token, &self.gateway.token).map_err(|it| self.refused(it))?;
             working.get_or_insert_with(|| self.accepted.busy.begin());
-            let resumed_at = match first {
-                Opening::Identify(identify) => {
-                    self.identify(&ticket, *identify).await.map(|()| None)?
-                }
-                Opening::Resume(resume) => Some(self.resume(&ticket, resume).await?),
-            };
-            // 2. Serve it while it has the claim. A displaced process waits again.
-            while let Some(claim) = self.claim(&ticket).await? {
-                self.wanted = None;
-                if claim.origin == ClaimOrigin::Fallback {
-                    let bot_shard = claim.process.bot_shard;
-                    info!(%bot_shard, "the new process of the bot has ended, so the one before it takes over again");
-                    self.meanwhile(ticket.change(ClaimChange::Release { is_resumable: false }))
-                        .await?;
-                    break;
-                }
-                if Box::pin(BotSession::new(self, &ticket, claim, resumed_at).run()).await?
-                    == SessionEnd::Invalid
-                {
-                    break;
-                }
-            }
+            self.serve_process(first).await?;
             self.socket.write(frames::INVALID_SESSION.to_owned());
             // A process may have begun to hang while it waited. No event has the position 0.
             self.socket.ping([0; 8]);
             within = IDENTIFIES_WITHIN;
+        }
+    }
+
+    /// Serves a process in each role that it gets, until it has to identify again.
+    async fn serve_process(&mut self, opening: Opening) -> Result<(), BotDisconnect> {
+        let mut ticket = self.gateway.relay.ticket();
+        let (mut memory, mut asking, resumed_at) = match opening {
+            Opening::Identify(it) => (ProcessMemory::Empty, Some(self.identify(*it)?), None),
+            Opening::Resume(it) => {
+                (ProcessMemory::Unknown, None, Some(self.resume(&ticket, it).await?))
+            }
+        };
+        loop {
+            // 1. Let the process wait for its bot shard.
+            let waits = match asking.take() {
+                Some((process, fields)) => self.ask(&ticket, process, fields).await?,
+                None => true,
+            };
+            let turn = if waits { self.claim(&ticket).await? } else { Turn::Extra };
+            let is_unknown = matches!(memory, ProcessMemory::Unknown);
+            self.wanted = None;
+            let claim = match turn {
+                Turn::Claim(claim) => claim,
+                // 2. Serve it as an extra client, and then let it ask for the claim.
+                Turn::Extra if !is_unknown => {
+                    // This ends its wait, or a claim that has just been granted.
+                    ticket = self.gateway.relay.ticket();
+                    let mut client = self.client.take().expect("only such a client gives way");
+                    self.gateway.supervised.forget(&self.socket.answers);
+                    memory = Box::pin(ExtraClient::new(self, &mut client, memory).run()).await?;
+                    asking = Some((client.role.process().clone(), None));
+                    self.client = Some(client);
+                    continue;
+                }
+                Turn::Extra | Turn::Identify => return Ok(()),
+            };
+            // 3. Or serve it while it has the claim. A displaced process waits again.
+            if claim.origin == ClaimOrigin::Fallback {
+                let bot_shard = claim.process.bot_shard;
+                info!(%bot_shard, "the new process of the bot has ended, so the one before it takes over again");
+                if is_unknown {
+                    let release = ticket.change(ClaimChange::Release { is_resumable: false });
+                    return self.meanwhile(release).await;
+                }
+                // It has long given up on its other commands.
+                self.commands.retain(|it| matches!(it, Command::Presence(_)));
+            }
+            let resumed_at = resumed_at.filter(|_| is_unknown);
+            let session = BotSession::new(self, &ticket, claim, resumed_at, memory);
+            let Some(kept) = Box::pin(session.run()).await? else { return Ok(()) };
+            memory = kept;
         }
     }
 
@@ -134,12 +169,11 @@ impl<'a> GatewayConnection<'a> {
         }
     }
 
-    /// Lets a new process wait: first until its shards can serve it, so that it displaces no other in vain.
-    async fn identify(
+    /// Checks an IDENTIFY. Returns its process, and its fields if the shards should use them.
+    fn identify(
         &mut self,
-        ticket: &OwnTicket,
         identify: Identify,
-    ) -> Result<(), BotDisconnect> {
+    ) -> Result<(BotProcess, Option<IdentifyFields>), BotDisconnect> {
         let gateway = self.gateway;
         let (intents, fields) = (identify.intents(), identify.fields());
         let allowed = if gateway.verdicts.is_some() { intents } else { gateway.intents() };
@@ -167,20 +201,47 @@ impl<'a> GatewayConnection<'a> {
         if let Some(file) = &self.dispatched {
             file.clear();
         }
+        self.add_client(&process);
+        Ok((process, uses_fields.then_some(fields)))
+    }
+
+    fn add_client(&mut self, process: &BotProcess) {
+        let (supervised, named) =
+            (&self.gateway.supervised, self.accepted.start.zip(self.accepted.origin));
+        self.client = named.and_then(|it| supervised.add_client(it, process, &self.socket.answers));
+    }
+
+    /// Lets a process wait: first until its shards can serve it, so that it displaces no other in vain. Returns
+    /// `false` if it has become an extra client instead.
+    async fn ask(
+        &mut self,
+        ticket: &OwnTicket,
+        process: BotProcess,
+        fields: Option<IdentifyFields>,
+    ) -> Result<bool, BotDisconnect> {
+        let (gateway, bot_shard) = (self.gateway, process.bot_shard);
+        let role = self.client.as_ref().map(|it| it.role.clone());
+        let gives_way = || role.as_ref().is_some_and(|it| it.gives_way());
+        if gives_way() {
+            return Ok(false);
+        }
         gateway.supervised.begin(&process, self.accepted.start, &self.socket.answers);
         self.wanted = Some(bot_shard);
-        if uses_fields {
+        if let Some(fields) = fields {
             self.meanwhile(gateway.relay.note_identify(fields)).await?;
         }
-        if !may_begin(gateway, &process).map_err(|it| self.refused(it))? {
+        if !gateway.may_begin(&process).map_err(|it| self.refused(it))? {
             self.wait(ticket, process.clone(), ClaimRequest::Guilds).await?;
             let admitted = async {
-                while !may_begin(gateway, &process)? {
+                while !gateway.may_begin(&process)? {
                     sleep(CHECK_EVERY).await;
                 }
                 Ok(())
             };
             self.meanwhile(admitted).await?.map_err(|it| self.refused(it))?;
+        }
+        if gives_way() {
+            return Ok(false);
         }
         let claims = gateway.relay.claims();
         let request = if gateway.has_spares {
@@ -193,7 +254,7 @@ impl<'a> GatewayConnection<'a> {
         self.wait(ticket, process, request).await?;
         // A spare displaces no process, and must keep its place while the one before it ends.
         self.wanted.take_if(|_| gateway.has_spares);
-        Ok(())
+        Ok(true)
     }
 
     async fn wait(
@@ -219,7 +280,13 @@ impl<'a> GatewayConnection<'a> {
             self.meanwhile(ticket.resume(session, sequence)).await?;
         }
         let claims = self.gateway.relay.claims();
-        match claims.waiter(ticket.ticket) {
+        let waiter = claims.waiter(ticket.ticket);
+        let held = || claims.with_ticket(ticket.ticket).map(|it| &it.process);
+        self.client = None;
+        if let Some(process) = waiter.map(|it| &it.process).or_else(held) {
+            self.add_client(process);
+        }
+        match waiter {
             // Without an answer, its library would connect again and again.
             Some(waiter) if waiter.request == ClaimRequest::Fallback => {
                 self.gateway.supervised.name(&waiter.process, self.accepted.start);
@@ -231,20 +298,26 @@ impl<'a> GatewayConnection<'a> {
         Ok(sequence)
     }
 
-    /// Waits until the ticket has a claim. `None` if its session can't be resumed.
-    async fn claim(&mut self, ticket: &OwnTicket) -> Result<Option<Arc<Claim>>, BotDisconnect> {
+    /// Waits until the ticket has a claim, or can't get one.
+    async fn claim(&mut self, ticket: &OwnTicket) -> Result<Turn, BotDisconnect> {
+        let role = self.client.as_ref().map(|it| it.role.clone());
         let (relay, ticket) = (&self.gateway.relay, ticket.ticket);
+        let (supervised, start) = (&self.gateway.supervised, self.accepted.start);
         let granted = async {
             let (mut changes, began) = (relay.claim_changes(), Instant::now());
-            let (mut logged, mut warns) = (None, true);
+            let (mut logged, mut warning) = (None, None);
             loop {
                 let claims = relay.claims();
+                if role.as_ref().is_some_and(|it| it.gives_way_among(&claims)) {
+                    return Ok(Turn::Extra);
+                }
                 let Some(waiter) = claims.waiter(ticket) else {
                     let claim = claims.with_ticket(ticket).filter(|claim| claim.is_at_its_node());
                     // The entry node of a process that waits for a new session must have been counted as lost.
                     let is_lost =
                         claim.is_none() && !matches!(logged, None | Some(ClaimRequest::Resume(_)));
-                    return if is_lost { Err(BotDisconnect::Stopping) } else { Ok(claim.cloned()) };
+                    let turn = claim.cloned().map_or(Turn::Identify, Turn::Claim);
+                    return if is_lost { Err(BotDisconnect::Stopping) } else { Ok(turn) };
                 };
                 let (bot_shard, request) = (waiter.process.bot_shard, claims.request_of(waiter));
                 if logged.replace(request) != Some(request) && request == ClaimRequest::Spare {
@@ -252,11 +325,12 @@ impl<'a> GatewayConnection<'a> {
                     info!(%bot_shard, is_paused, "a process of the bot waits until the one that has its shard ends");
                 }
                 let displaced_long = timeout_at(began + DISPLACED_WARN_AFTER, changes.changed());
-                if request != ClaimRequest::Fallback || !warns {
+                if request != ClaimRequest::Fallback || warning.is_some() {
                     drop(displaced_long);
                     let _ = changes.changed().await;
                 } else if displaced_long.await.is_err() {
-                    warns = false;
+                    let is_deploy = supervised.is_superseded(start, bot_shard, &claims);
+                    warning = Some((!is_deploy).then(|| supervised.displaced()));
                     warn!(%bot_shard, address = waiter.process.address, "a process of the bot was replaced a minute ago, and its timers still run: stop it, or start the nodes with --spares");
                 }
             }
@@ -273,11 +347,15 @@ impl<'a> GatewayConnection<'a> {
         if self.wanted.is_some_and(is_barred) { Err(BotDisconnect::Stopping) } else { Ok(()) }
     }
 
-    /// Logs and remembers why a bot was refused, because its library may not show the reason.
-    fn refused(&self, Refusal { code, reason, advice }: Refusal) -> BotDisconnect {
-        warn!(code, "a bot was refused: {advice}");
-        self.accepted.refusals.note(&advice);
-        BotDisconnect::Refused(code, reason)
+    /// Keeps a command for the next session. Only the latest presence counts.
+    fn keep(&mut self, command: Command) {
+        let is_presence = |it: &Command| matches!(it, Command::Presence(_));
+        if is_presence(&command) {
+            self.commands.retain(|it| !is_presence(it));
+        }
+        if is_presence(&command) || self.commands.len() < EARLY_COMMANDS_MAX {
+            self.commands.push(command);
+        }
     }
 
     async fn until(&mut self, holds: impl Fn() -> bool) -> Result<(), BotDisconnect> {
@@ -298,10 +376,8 @@ impl<'a> GatewayConnection<'a> {
             self.check_bar()?;
             tokio::select! {
                 done = &mut work => return Ok(done),
-                message = self.socket.receive() => if let BotMessage::Command(command) = message?
-                    && self.commands.len() < EARLY_COMMANDS_MAX
-                {
-                    self.commands.push(command);
+                message = self.socket.receive() => if let BotMessage::Command(command) = message? {
+                    self.keep(command);
                 },
                 () = self.accepted.stop.cancelled() => return Err(BotDisconnect::Stopping),
                 now = check_interval.tick() => {
@@ -326,11 +402,11 @@ enum Opening {
     Resume(Resume),
 }
 
-/// Whether all shards of a process know their guilds, and it need not wait for its intents.
-fn may_begin(gateway: &GatewayPort, process: &BotProcess) -> Result<bool, Refusal> {
-    let state = gateway.relay.state();
-    let is_known = |shard| state.guild_counts().contains_key(&shard);
-    let live = state.cluster_config().filter(|it| process.bot_shard.shards(it.total).all(is_known));
-    let Some(verdicts) = &gateway.verdicts else { return Ok(live.is_some()) };
-    verdicts.borrow().admits(process.intents, live.map(|it| it.intents))
+/// What a process does after its wait.
+enum Turn {
+    Claim(Arc<Claim>),
+    /// Another client of its start comes first.
+    Extra,
+    /// Its session can't be resumed.
+    Identify,
 }

@@ -5,10 +5,10 @@ use std::{net::IpAddr, sync::Mutex};
 use serde_json::Value;
 use tokio::{sync::watch, time::Instant};
 
-use super::IntentVerdict;
+use super::{IntentVerdict, connection::admission::Refusal};
 use crate::relay::Relay;
 use apolo_base::model::{Format, ShardTotal, Token};
-use apolo_consensus::lease::OwnLease;
+use apolo_consensus::{lease::OwnLease, state::claims::BotProcess};
 use apolo_discord::gateway::Interactions;
 use apolo_shards::held::HeldCommands;
 use apolo_shards::lookup::GuildLookup;
@@ -55,6 +55,16 @@ impl GatewayPort {
     /// The intents of the cluster.
     pub(super) fn intents(&self) -> u64 {
         self.relay.state().cluster_config().map_or(u64::MAX, |config| config.intents)
+    }
+
+    /// Whether all shards of a process know their guilds, and it need not wait for its intents.
+    pub(super) fn may_begin(&self, process: &BotProcess) -> Result<bool, Refusal> {
+        let state = self.relay.state();
+        let is_known = |shard| state.guild_counts().contains_key(&shard);
+        let live =
+            state.cluster_config().filter(|it| process.bot_shard.shards(it.total).all(is_known));
+        let Some(verdicts) = &self.verdicts else { return Ok(live.is_some()) };
+        verdicts.borrow().admits(process.intents, live.map(|it| it.intents))
     }
 
     /// An address that means the same on every node.

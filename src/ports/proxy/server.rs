@@ -33,6 +33,7 @@ use super::{
     own_api,
     per_node::{Hub, PerNodeConnection},
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
+    supervised::ClientOrigin,
     traffic,
 };
 use crate::listener::{
@@ -363,13 +364,23 @@ impl EndpointState {
         };
         let start = parameter(&request, "apolo_start").and_then(|it| it.parse().ok()).map(StartId);
         let start = start.filter(|it| self.rest.port.supervised.knows(*it));
+        let origin = origin_of(&request);
         let is_starting = parameter(&request, "apolo_starting").is_some();
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
         self.tasks.spawn(async move {
             if let Ok(upgraded) = upgrade.await {
                 let (busy, stop, refusals) = (&place.busy, &shared.stop, &shared.rest.last_refusal);
-                let accepted =
-                    Accepted { compression, url, from, start, is_starting, busy, stop, refusals };
+                let accepted = Accepted {
+                    compression,
+                    url,
+                    from,
+                    start,
+                    origin,
+                    is_starting,
+                    busy,
+                    stop,
+                    refusals,
+                };
                 let served = shared.serve(frames::socket(TokioIo::new(upgraded)), accepted);
                 place.must_go.run_until_cancelled(served).await;
             }
@@ -462,6 +473,15 @@ fn asked<B>(request: &Request<B>) -> Result<(Compression, String), &'static str>
     let compression = Compression::asked(query)
         .ok_or("this gateway has compress=zlib-stream, compress=zstd-stream, or none")?;
     Ok((compression, gateway_url(request.headers()).ok_or(NO_HOST)?))
+}
+
+/// Where the client runs, if the scripts say so.
+fn origin_of(request: &Request<Incoming>) -> Option<ClientOrigin> {
+    Some(ClientOrigin {
+        process: parameter(request, "apolo_pid")?.parse().ok()?,
+        thread: parameter(request, "apolo_thread")?.parse().ok()?,
+        entry: u32::from_str_radix(parameter(request, "apolo_entry")?, 16).ok()?,
+    })
 }
 
 /// A parameter that the scripts have added to the gateway's URL.

@@ -71,7 +71,7 @@ use apolo_consensus::state::{
 use apolo_discord::gateway::Interactions;
 use marks::SentMark;
 use queue::UnreportedDrops;
-use shard::{Run, ShardBacklog};
+use shard::{BACKLOG_TIME, Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
 /// they never have more than twice as much.
@@ -97,6 +97,7 @@ pub struct Backlogs(Arc<BacklogsState>);
 struct BacklogsState {
     /// The most bytes in one backlog.
     size: usize,
+    time: OnceLock<Duration>,
     states: watch::Receiver<Arc<State>>,
     is_serving: AtomicBool,
     without_repeats: OnceLock<WithoutRepeats>,
@@ -146,6 +147,7 @@ impl Backlogs {
     pub fn new(size: usize, states: watch::Receiver<Arc<State>>) -> Self {
         Self(Arc::new(BacklogsState {
             size,
+            time: OnceLock::new(),
             states,
             is_serving: AtomicBool::new(false),
             without_repeats: OnceLock::new(),
@@ -162,6 +164,15 @@ impl Backlogs {
     pub fn serve(&self, is_serving: bool) {
         self.0.is_serving.store(is_serving, SeqCst);
         self.shards().values().for_each(|shared| shared.changed.notify_one());
+    }
+
+    /// Sets how long events wait for a new process. Call it before the first shard starts.
+    pub fn keep_for(&self, time: Duration) {
+        let _ = self.0.time.set(time);
+    }
+
+    pub fn time(&self) -> Duration {
+        self.0.time.get().copied().unwrap_or(BACKLOG_TIME)
     }
 
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
@@ -222,6 +233,7 @@ impl Backlogs {
             changed: Notify::new(),
             mark: self.0.without_repeats.get().map(|it| Arc::new(it.marks.of(id, start))),
         });
+        shared.lock().time = self.time();
         if shared.mark.is_some() {
             shared.lock().forbid_repeats(start);
         }

@@ -23,8 +23,11 @@ use apolo_discord::guilds::{Availability, availability, named_by_ready};
 /// more than half of Discord's largest buffer.
 pub(super) const RECENT_MAX: usize = 2_048;
 
-/// How long events wait for a bot shard without a claim. Hardly any is of use after that.
-const UNCLAIMED_FOR: Duration = Duration::from_mins(10);
+/// How long events wait for a new process by default. Hardly any is of use after that.
+pub(super) const BACKLOG_TIME: Duration = Duration::from_mins(10);
+
+/// Events stay this long under any `--backlog-time`, so that an interaction can still be answered or held.
+const KEPT_FOR_MIN: Duration = Duration::from_secs(3);
 
 /// How long a stopping shard waits for a process that reads nothing.
 const STOP_WAITS_FOR: Duration = Duration::from_secs(3);
@@ -61,6 +64,8 @@ pub(super) struct ShardBacklog {
     /// Whether the backlog gets the shard's events. Until then its queues are empty.
     pub(super) is_serving: bool,
     pub(super) run: Run,
+    /// How long events wait for a new process.
+    pub(super) time: Duration,
     pub(super) total: ShardTotal,
     /// The latest claim that is known. Only a later one can change the total.
     newest_claim: Epoch,
@@ -104,6 +109,7 @@ impl ShardBacklog {
             epoch,
             is_serving: false,
             run: Run::Running,
+            time: BACKLOG_TIME,
             total,
             newest_claim: Epoch::default(),
             queues: queues(total, shard, shards, now),
@@ -306,6 +312,9 @@ impl ShardBacklog {
         if subscribe.needs == Needs::Nothing && subscribe.handled < self.start {
             sink(Delivery::BeginsAfter(self.start));
         }
+        if self.former.is_empty() {
+            queue.drop_older(subscribe, self.time, now);
+        }
         let mut opening = queue.subscribe(subscribe, id, sink, self.shard, self.taken, now)?;
         opening.awaited.clone_from(&self.awaited);
         Ok((id, opening))
@@ -348,7 +357,7 @@ impl ShardBacklog {
         {
             let reason = if bytes >= limit(bytes) || free_bytes > limit(bytes) / 2 {
                 DropReason::Size
-            } else if now >= at + UNCLAIMED_FOR {
+            } else if now - at >= self.time.max(KEPT_FOR_MIN) {
                 DropReason::Age
             } else {
                 break;

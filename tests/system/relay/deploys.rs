@@ -115,3 +115,31 @@ async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lo
     repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
     assert_eq!(nodes.identifies_spent(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_takes_over_again_keeps_its_session_and_its_presence() {
+    let nodes = Nodes::start(1, &[]).await;
+    let (old, shards) =
+        (Process::start(nodes.gateway(0), [0, 1]).await, u64::from(nodes.shards.get()));
+    let has_updates = async |rounds: u64| {
+        until("each shard has the presence", async || {
+            nodes.discord.presence_updates() == rounds * shards
+        })
+        .await;
+    };
+    let presence =
+        serde_json::json!({ "since": null, "activities": [], "status": "dnd", "afk": false });
+    old.say(&serde_json::json!({ "op": 3, "d": presence }));
+    has_updates(1).await;
+    let new = Process::start(nodes.gateway(0), [0, 1]).await;
+    has_updates(2).await;
+    let chat = Chat::start(&nodes);
+    chat.reaches(|| new.got().messages.iter().cloned().collect()).await;
+
+    new.close().await;
+
+    has_updates(3).await;
+    repeated(&[&old, &new], &chat.stop().await).await;
+    nodes.is_known_to(&old, [0, 1]).await;
+    assert_eq!(["READY", "op 9"].map(|it| old.count(it)), [1, 0]);
+}

@@ -159,3 +159,14 @@ async fn a_new_process_takes_over_the_calls_of_one_that_still_runs() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_takes_over_again_identifies_if_it_had_a_call() {
+    let nodes = Nodes::start(1, &[]).await;
+    let (old, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    join(&old, &[guild]).await;
+
+    Process::start(nodes.gateway(0), [0, 1]).await.close().await;
+
+    old.until("it is told to identify", |got| got.count("op 9") == 1).await;
+}

@@ -34,6 +34,7 @@ pub(crate) enum Reader {
     Node(usize),
     /// A process on the cluster's gateway.
     Process(usize),
+    SecondClient(usize),
 }
 
 #[derive(Debug, Default)]

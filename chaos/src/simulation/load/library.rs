@@ -25,11 +25,11 @@ use crate::simulation::world::Phase;
 const INTENTS: u64 = 1 | 1 << 9;
 
 /// How long a process waits for the handshake and HELLO.
-const HELLO_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const HELLO_WITHIN: Duration = Duration::from_secs(15);
 
 pub(crate) const BROKEN_LOADS: &str = "a connection breaks while its guilds load";
 
-type Socket = WebSocketStream<DuplexStream>;
+pub(super) type Socket = WebSocketStream<DuplexStream>;
 
 /// What a process has got.
 #[derive(Debug, Default)]
@@ -60,13 +60,22 @@ pub(super) struct Library {
 impl Library {
     /// Connects again and again. Returns if the code can't start.
     pub(super) async fn run(process: &'static Process) {
-        let (habits, id) = (*process.habits.lock(), process.id);
+        let habits = *process.habits.lock();
         sleep(millis(100, 500)).await;
         if habits.is_broken {
             return;
         }
         sleep(if habits.is_stuck { Duration::MAX } else { habits.start }).await;
-        let (awaited, last_events, tasks) = Default::default();
+        let second = async {
+            if let Some(client) = habits.second_client {
+                client.run(process).await;
+            }
+        };
+        tokio::join!(Self::connect(process, habits), second);
+    }
+
+    async fn connect(process: &'static Process, habits: Habits) {
+        let (id, (awaited, last_events, tasks)) = (process.id, Default::default());
         let mut library = Self { process, habits, awaited, last_events, tasks };
         let address = if process.host.is_some() { 0x7f00_0001 } else { 0x0a01_0000 + id as u32 };
         loop {
@@ -95,7 +104,8 @@ impl Library {
 
     /// Returns when the connection has ended, or a heartbeat was not answered.
     async fn talk(&mut self, stream: DuplexStream) -> Option<()> {
-        let (mut socket, hello) = timeout(HELLO_WITHIN, self.open(stream)).await.ok()??;
+        let opening = open(self.process, !self.prepared_in().is_zero(), stream);
+        let (mut socket, hello) = timeout(HELLO_WITHIN, opening).await.ok()??;
         let beat_every = Duration::from_millis(hello["heartbeat_interval"].as_u64()?);
         let mut owes_report = hello["awaits_ready"] == true;
         self.log_in(&mut socket).await?;
@@ -140,16 +150,6 @@ impl Library {
         self.habits
             .prepares
             .map_or(Duration::ZERO, |it| ready_at.saturating_add(it).saturating_sub(now()))
-    }
-
-    /// Returns the WebSocket, and the data of its HELLO.
-    async fn open(&self, stream: DuplexStream) -> Option<(Socket, Value)> {
-        let start = self.process.host.map(|(_, id)| format!("&apolo_start={id}"));
-        let starting = if self.prepared_in().is_zero() { "" } else { "&apolo_starting=1" };
-        let url = format!("ws://node.invalid/?v=10{starting}{}", start.unwrap_or_default());
-        let (mut socket, _) = ClientBuilder::new().uri(&url).ok()?.connect_on(stream).await.ok()?;
-        let hello = receive(&mut socket).await?["d"].take();
-        Some((socket, hello))
     }
 
     async fn log_in(&mut self, socket: &mut Socket) -> Option<()> {
@@ -227,8 +227,25 @@ impl Library {
     }
 }
 
+/// Returns the WebSocket, and the data of its HELLO.
+pub(super) async fn open(
+    process: &Process,
+    is_starting: bool,
+    stream: DuplexStream,
+) -> Option<(Socket, Value)> {
+    let child = *process.child.lock();
+    let start = process
+        .host
+        .map(|(_, id)| format!("&apolo_start={id}&apolo_pid={child}&apolo_thread=0&apolo_entry=1"));
+    let starting = if is_starting { "&apolo_starting=1" } else { "" };
+    let url = format!("ws://node.invalid/?v=10{starting}{}", start.unwrap_or_default());
+    let (mut socket, _) = ClientBuilder::new().uri(&url).ok()?.connect_on(stream).await.ok()?;
+    let hello = receive(&mut socket).await?["d"].take();
+    Some((socket, hello))
+}
+
 /// The next payload. Pings are answered on the way.
-async fn receive(socket: &mut Socket) -> Option<Value> {
+pub(super) async fn receive(socket: &mut Socket) -> Option<Value> {
     loop {
         if let Some(text) = socket.next().await?.ok()?.as_text() {
             return serde_json::from_str(text).ok();
@@ -236,6 +253,6 @@ async fn receive(socket: &mut Socket) -> Option<Value> {
     }
 }
 
-async fn send(socket: &mut Socket, op: u8, data: Value) -> Option<()> {
+pub(super) async fn send(socket: &mut Socket, op: u8, data: Value) -> Option<()> {
     socket.send(Message::text(json!({ "op": op, "d": data }).to_string())).await.ok()
 }

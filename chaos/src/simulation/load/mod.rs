@@ -8,6 +8,7 @@ pub(crate) mod keys;
 pub(crate) mod library;
 pub(crate) mod messages;
 pub(crate) mod process;
+pub(crate) mod second_client;
 
 use std::sync::Arc;
 

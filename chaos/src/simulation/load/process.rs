@@ -12,6 +12,7 @@ use tokio::{
 };
 
 use super::library::{Library, Received};
+use super::second_client::SecondClient;
 use crate::simulation::plan::millis;
 use crate::simulation::record;
 use crate::simulation::system::now;
@@ -50,6 +51,7 @@ pub(crate) struct Habits {
     pub(crate) cleanup: Duration,
     /// Whether it runs in a child, which is started again after a crash.
     pub(crate) has_manager: bool,
+    pub(crate) second_client: Option<SecondClient>,
 }
 
 #[derive(Debug)]
@@ -63,6 +65,9 @@ pub(crate) struct Process {
     pub(crate) entry: Shared<Option<usize>>,
     pub(super) habits: Shared<Habits>,
     pub(crate) got: Shared<Received>,
+    pub(crate) second_got: Shared<Received>,
+    /// Counts the children that its manager has started.
+    pub(super) child: Shared<u32>,
     /// Breaks its connection.
     pub(crate) cut: Notify,
     /// Lets it end its session, and exit.
@@ -96,6 +101,8 @@ impl Process {
             entry,
             habits,
             got,
+            second_got: Shared::default(),
+            child: Shared::default(),
             cut,
             quit,
             crash,
@@ -189,7 +196,8 @@ impl Process {
             if !self.habits.lock().has_manager {
                 return;
             }
-            *self.got.lock() = Received::default();
+            (*self.got.lock(), *self.second_got.lock()) = Default::default();
+            *self.child.lock() += 1;
             self.block(millis(500, 1_000));
         }
     }

@@ -58,7 +58,7 @@ scenarios!(
         }
 
         run.loses_nothing(10);
-        assert_eq!(old.count("READY"), 2);
+        assert_eq!(old.count("READY"), 1);
     }
 
     fn new_code_that_never_logs_in_fails_although_the_old_process_identifies(stage: &mut Stage) {

@@ -13,6 +13,7 @@ macro_rules! scenarios {
 
 mod absence;
 mod buffers;
+mod clients;
 mod control;
 mod copies;
 mod deploys;
@@ -56,6 +57,7 @@ pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
     let all = [
         absence::ALL,
         buffers::ALL,
+        clients::ALL,
         control::ALL,
         copies::ALL,
         deploys::ALL,

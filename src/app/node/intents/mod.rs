@@ -28,9 +28,9 @@ use apolo_base::config::{Config, Intents};
 use apolo_base::log::{info, warn};
 use apolo_base::model::ShardSet;
 use apolo_base::vital::vital;
-use apolo_consensus::state::{ClusterConfig, Command, resharding::ReshardCommand};
+use apolo_consensus::state::{ClusterConfig, Command, State, resharding::ReshardCommand};
 use apolo_ports::api::{RequestError, ReshardRequest};
-use apolo_ports::proxy::IntentVerdict;
+use apolo_ports::proxy::{IntentVerdict, SupervisedConnections};
 use learner::{IntentLearner, IntentStep};
 use situation::Situation;
 pub(super) use situation::quiet_intents;
@@ -52,13 +52,16 @@ impl LearnedIntents {
     pub(super) fn follow(
         config: &Config,
         admin: &ReshardAdmin,
+        connections: SupervisedConnections,
         stop: &CancellationToken,
     ) -> Option<Self> {
         config.takes_bots_intents.then_some(())?;
         let is_total_set = config.total_shards.is_some();
-        let situation =
-            Situation::of(&admin.resharder.state(), admin.resharder.raft().id(), is_total_set);
-        let learner = IntentLearner::new(&situation);
+        let me = admin.resharder.raft().id();
+        let observe = move |state: &State| {
+            Situation::of(state, me, &connections.extra_intents(), is_total_set)
+        };
+        let learner = IntentLearner::new(&observe(&admin.resharder.state()));
         let (may_start, verdict) = (CancellationToken::new(), watch::Sender::default());
         if learner.may_start() {
             may_start.cancel();
@@ -66,7 +69,7 @@ impl LearnedIntents {
             info!("the shards start when the bot has identified, and get its intents");
         }
         let learned = Self { may_start: may_start.clone(), verdicts: verdict.subscribe() };
-        let following = Box::pin(run(learner, admin.clone(), is_total_set, may_start, verdict));
+        let following = Box::pin(run(learner, admin.clone(), observe, may_start, verdict));
         let following = stop.clone().run_until_cancelled_owned(following);
         tokio::spawn(vital("the task that follows the bot's intents", following));
         Some(learned)
@@ -76,7 +79,7 @@ impl LearnedIntents {
 async fn run(
     mut learner: IntentLearner,
     admin: ReshardAdmin,
-    is_total_set: bool,
+    observe: impl Fn(&State) -> Situation,
     may_start: CancellationToken,
     verdict: watch::Sender<IntentVerdict>,
 ) {
@@ -89,10 +92,7 @@ async fn run(
             beat.tick(CHECK_EVERY).await;
         }
         let (state, now) = (admin.resharder.state(), Instant::now());
-        let (situation, config) = (
-            Situation::of(&state, admin.resharder.raft().id(), is_total_set),
-            state.cluster_config(),
-        );
+        let (situation, config) = (observe(&state), state.cluster_config());
         drop(state);
         let step = learner.decide(&situation, now);
         verdict.send_replace(learner.verdict(&situation, now));

@@ -72,13 +72,15 @@ pub(super) enum SetFate {
 }
 
 impl Situation {
-    pub(super) fn of(state: &State, me: NodeId, is_total_set: bool) -> Self {
+    /// `extra` has the intents of this node's extra clients.
+    pub(super) fn of(state: &State, me: NodeId, extra: &[u64], is_total_set: bool) -> Self {
         let (claims, resharding) = (state.claims(), state.resharding());
         let connected = || claims.held().filter(|it| it.status == ClaimStatus::Connected);
         let processes = || {
             let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Fallback);
             let all = connected().map(|it| (it.node, it.process.intents));
             let all = all.chain(waiting.map(|it| (it.node, it.process.intents)));
+            let all = all.chain(extra.iter().map(|bits| (me, *bits)));
             all.map(|(node, bits)| (node, Intents::among(bits).bits()))
         };
         let has_begun = state.shards().values().any(|shard| shard.checkpoint().session.0 > 0);

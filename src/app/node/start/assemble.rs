@@ -168,9 +168,10 @@ impl Parts {
         // 3. Start what the shards use, and build their agent.
         let (services, committing) = self.start_services(&member, &discord, &stop.rest);
         paths::start(&self, &member, &services, &gateway_url, heard_reach, &stop.rest);
+        let (resharder, connections) = (&services.resharder, self.endpoints.supervised.clone());
         let links = BotLinks {
             relay: self.start_relay(&member, &services, &stop.rest),
-            intents: LearnedIntents::follow(&self.config, &services.resharder, &stop.rest),
+            intents: LearnedIntents::follow(&self.config, resharder, connections, &stop.rest),
         };
         let agent = self.agent(&member, access, voter, handles.reports, &services, &links);
         // 4. Open the node to operators and bots.
@@ -470,6 +471,7 @@ impl Parts {
             backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
             stop: stop.clone(),
         });
+        relay.backlogs().keep_for(self.config.backlog_time);
         relay.backlogs().follow_answers(self.endpoints.rest.interactions.clone());
         if !self.config.repeats {
             relay.forbid_repeats(&self.config.data_dir);

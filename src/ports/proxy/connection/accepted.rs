@@ -5,11 +5,16 @@ use std::net::IpAddr;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    bot_payload::Command, compression::Compression, frames::BotDisconnect, socket::BotSocket,
+    admission::Refusal, bot_payload::Command, compression::Compression, frames::BotDisconnect,
+    socket::BotSocket,
 };
 use crate::listener::Busy;
-use crate::proxy::{GatewayPort, LastRefusal, StartId, supervised::DispatchFile, traffic};
-use apolo_base::log::debug;
+use crate::proxy::{
+    GatewayPort, LastRefusal, StartId,
+    supervised::{ClientOrigin, DispatchFile, OwnClient},
+    traffic,
+};
+use apolo_base::log::{debug, warn};
 use apolo_base::model::BotShard;
 
 /// What the server knows of a connection.
@@ -21,6 +26,7 @@ pub(in crate::proxy) struct Accepted<'a> {
     pub(in crate::proxy) from: IpAddr,
     /// Set if this node has started the process, and the process has said so.
     pub(in crate::proxy) start: Option<StartId>,
+    pub(in crate::proxy) origin: Option<ClientOrigin>,
     /// Whether the process will report when it is ready.
     pub(in crate::proxy) is_starting: bool,
     /// Keeps the connection from being closed in favour of a new one.
@@ -39,9 +45,21 @@ pub(in crate::proxy) struct GatewayConnection<'a> {
     pub(in crate::proxy) commands: Vec<Command>,
     /// The bot shard that the process has asked for, until it has the claim.
     pub(in crate::proxy) wanted: Option<BotShard>,
+    /// Set if the scripts have named its start and its origin.
+    pub(in crate::proxy) client: Option<OwnClient>,
 }
 
 impl GatewayConnection<'_> {
+    /// Logs and remembers why a bot was refused, because its library may not show the reason.
+    pub(in crate::proxy) fn refused(
+        &self,
+        Refusal { code, reason, advice }: Refusal,
+    ) -> BotDisconnect {
+        warn!(code, "a bot was refused: {advice}");
+        self.accepted.refusals.note(&advice);
+        BotDisconnect::Refused(code, reason)
+    }
+
     /// Ends the connection. Tells the bot why, unless it has ended it itself.
     pub(in crate::proxy) async fn close(&mut self, end: &BotDisconnect) {
         debug!(?end, "a bot's connection ends");

@@ -53,6 +53,10 @@ impl KnownGuilds {
         self.0.get(&guild) == Some(&KnownAs::Awaited)
     }
 
+    pub(in crate::proxy) fn all(&self) -> impl Iterator<Item = GuildId> {
+        self.0.keys().copied()
+    }
+
     pub(in crate::proxy) fn is_available(&self, guild: GuildId) -> bool {
         self.0.get(&guild) == Some(&KnownAs::Available)
     }

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
 use apolo_base::model::{GuildId, ShardShare};
+use apolo_consensus::state::claims::BotProcess;
 pub(in crate::proxy) use apolo_discord::guilds::{Availability, availability};
 
 /// The version of the gateway's API.
@@ -24,6 +25,13 @@ pub(in crate::proxy) struct Ready {
 }
 
 impl Ready {
+    /// For a process on the cluster's gateway, which it has reached at `url`.
+    pub(in crate::proxy) fn of(process: &BotProcess, url: &str, discords: String) -> Self {
+        let (index, total) = (process.bot_shard.index, process.bot_shard.total);
+        let share = ShardShare::new(index, total, total).unwrap_or_default();
+        Self { discords, session: process.session.0.clone(), url: url.to_owned(), share }
+    }
+
     /// The id of the bot's user.
     pub(in crate::proxy) fn bot(&self) -> Option<String> {
         #[derive(Deserialize)]

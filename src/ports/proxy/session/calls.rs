@@ -82,6 +82,16 @@ impl Calls {
         }
     }
 
+    /// For a process that is known to have no call. Those of the claim are another's.
+    pub(super) fn none(claim: &Claim) -> Self {
+        Self { adopts: false, joined: BTreeSet::new(), ..Self::new(claim) }
+    }
+
+    /// For an extra client, which is shown all calls.
+    pub(super) fn of_others() -> Self {
+        Self { adopts: true, ..Self::default() }
+    }
+
     /// Takes a command of the process. Returns `None` unless it is about a voice channel, and otherwise whether the bot
     /// must leave the channel first. Discord sends no voice server for a join that changes nothing.
     pub(super) fn command(&mut self, guild: GuildId, frame: &str, now: Instant) -> Option<bool> {

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::{of_identify, presence_command};
+use crate::proxy::connection::bot_payload::split_guilds;
 use crate::relay::{CommandTarget, Relay, count_dropped_command};
 use apolo_base::model::{
     BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
@@ -41,7 +42,9 @@ pub(super) struct CommandQueues {
     /// Divides the guilds among the queues. It stays the same through a resharding, which keeps a guild's commands in order.
     shards: ShardTotal,
     queues: Arc<Mutex<BTreeMap<ShardId, CommandQueue>>>,
-    has_asked: Arc<AtomicBool>,
+    /// Whether the process has asked Discord for members, and for anything else.
+    has_asked_for_members: Arc<AtomicBool>,
+    has_asked_for_more: Arc<AtomicBool>,
 }
 
 /// Voice and presence have a queue of their own, so that they wait behind no request for members.
@@ -57,6 +60,7 @@ pub(super) struct MemberAnswers {
     requests: mpsc::Sender<(GuildId, String)>,
     /// The data of each GUILD_MEMBERS_CHUNK.
     pub(super) chunks: mpsc::Receiver<String>,
+    commands: CommandQueues,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -70,17 +74,36 @@ pub(super) struct ShownPresence {
 
 impl CommandQueues {
     pub(super) fn new(relay: Relay, shards: ShardTotal) -> Self {
-        Self { relay, shards, queues: Arc::default(), has_asked: Arc::default() }
+        let (queues, has_asked_for_members, has_asked_for_more) = Default::default();
+        Self { relay, shards, queues, has_asked_for_members, has_asked_for_more }
     }
 
     /// Sends a command whose answer the process may wait for.
     pub(super) fn ask(&self, target: CommandTarget, frame: String) {
-        self.has_asked.store(true, Relaxed);
+        let is_for_members = serde_json::from_str(&frame).is_ok_and(|it: Value| it["op"] == 8);
+        let has_asked =
+            if is_for_members { &self.has_asked_for_members } else { &self.has_asked_for_more };
+        has_asked.store(true, Relaxed);
         self.send(target, frame);
     }
 
-    pub(super) fn has_asked(&self) -> bool {
-        self.has_asked.load(Relaxed)
+    /// The same for a command with a list of guilds.
+    pub(super) fn ask_for_guilds(&self, op: u64, guilds: Vec<GuildId>) {
+        // A frame must fit one shard, even if a resharding switches before it is sent.
+        let state = self.relay.state();
+        let configs = [state.cluster_config(), state.config_of(ShardId(0).side())];
+        let shards_of = |guild| configs.map(|it| Some(shard_for_guild(guild, it?.total)));
+        for (guild, frame) in split_guilds(op, guilds, shards_of) {
+            self.ask(CommandTarget::Guild(guild), frame);
+        }
+    }
+
+    pub(super) fn has_asked_for_members(&self) -> bool {
+        self.has_asked_for_members.load(Relaxed)
+    }
+
+    pub(super) fn has_asked_for_more(&self) -> bool {
+        self.has_asked_for_more.load(Relaxed)
     }
 
     pub(super) fn send(&self, target: CommandTarget, frame: String) {
@@ -133,22 +156,23 @@ impl MemberAnswers {
     pub(super) fn new(commands: CommandQueues) -> Self {
         let (requests, mut asked) = mpsc::channel::<(GuildId, String)>(MEMBER_REQUESTS_MAX);
         let (answers, chunks) = mpsc::channel(1);
+        let own = commands.clone();
         let task = tokio::spawn(async move {
             while let Some((guild, frame)) = asked.recv().await {
-                if !commands.relay.members(guild, &frame, &answers).await {
-                    commands.ask(CommandTarget::Guild(guild), frame);
+                if !own.relay.members(guild, &frame, &answers).await {
+                    own.ask(CommandTarget::Guild(guild), frame);
                 }
             }
         });
-        Self { requests, chunks, _task: AbortOnDropHandle::new(task) }
+        Self { requests, chunks, commands, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Takes a command that a guild copy may be able to answer. Returns any other.
-    pub(super) fn take(&self, guild: GuildId, frame: String) -> Option<String> {
-        if MemberRequest::read(guild, &frame).is_none() {
-            return Some(frame);
+    /// Answers a command from a guild copy if that is possible, and otherwise sends it to Discord.
+    pub(super) fn request(&self, guild: GuildId, frame: String) {
+        match self.requests.try_reserve() {
+            Ok(place) if MemberRequest::read(guild, &frame).is_some() => place.send((guild, frame)),
+            _ => self.commands.ask(CommandTarget::Guild(guild), frame),
         }
-        self.requests.try_send((guild, frame)).err().map(|refused| refused.into_inner().1)
     }
 }
 
@@ -173,6 +197,11 @@ impl ShownPresence {
 
     pub(super) fn of(presence: Value) -> Self {
         Self { frame: presence_command(presence), shown: BTreeMap::new() }
+    }
+
+    /// The same presence, after another process has set its own.
+    pub(super) fn unshown(self) -> Self {
+        Self { shown: BTreeMap::new(), ..self }
     }
 
     /// Sends the presence to each session that lacks it. If several bot shards share a shard, the lowest connected one

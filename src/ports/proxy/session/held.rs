@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BotSession, progress::WrittenEvent};
+use crate::proxy::supervised::NewsContent;
 use apolo_base::log::warn;
 use apolo_base::model::{Format, ShardId};
 use apolo_discord::gateway::EventName;
@@ -93,6 +94,7 @@ impl BotSession<'_, '_> {
             && self.progress.has_room()
             && let Some(raw) = self.held.queue.write_next(held, now)
         {
+            self.share(ShardId(0), || NewsContent::Held(raw.clone()));
             let event = Event::undecoded(EventName::new("INTERACTION_CREATE"), raw);
             let data = event.data().unwrap_or("null");
             let mended = with_interaction(data);

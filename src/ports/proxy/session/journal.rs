@@ -92,6 +92,12 @@ impl<T> Journal<T> {
         Self { sequence, own: sequence, ..Self::new(now) }
     }
 
+    /// A journal that continues on the same connection, where answers to this one's pings may still come.
+    pub(super) fn continued(&self, now: Instant) -> Self {
+        let position = self.position;
+        Self { position, asked: position, handled: position, ..Self::after(self.sequence, now) }
+    }
+
     /// The sequence number of the last payload.
     pub(in crate::proxy) const fn last_sequence(&self) -> u64 {
         self.sequence

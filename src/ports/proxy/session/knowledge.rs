@@ -54,6 +54,11 @@ impl ProcessKnowledge {
         Self { bot: String::new(), library, intents, guilds, channels, calls }
     }
 
+    /// Takes what the process has learned in its last role.
+    pub(super) fn take_guilds_of(&mut self, before: Self) {
+        (self.bot, self.guilds, self.channels) = (before.bot, before.guilds, before.channels);
+    }
+
     pub(super) const fn library(&self) -> Library {
         self.library
     }
@@ -80,6 +85,22 @@ impl ProcessKnowledge {
 
     pub(super) const fn calls_mut(&mut self) -> &mut Calls {
         &mut self.calls
+    }
+
+    pub(super) fn has_calls(&self) -> bool {
+        !self.calls.joined().is_empty()
+    }
+
+    pub(super) fn guilds(&self) -> impl Iterator<Item = GuildId> {
+        self.guilds.all()
+    }
+
+    pub(super) fn awaited(&self) -> impl Iterator<Item = GuildId> {
+        self.guilds().filter(|guild| self.awaits(*guild))
+    }
+
+    pub(super) fn is_available(&self, guild: GuildId) -> bool {
+        self.guilds.is_available(guild)
     }
 
     /// Records a guild that the process's READY has named.

@@ -6,15 +6,19 @@ use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done};
 use tokio::time::Instant;
 
 use super::{BotSession, Interruption, Phase, intents::IntentFilter};
-use crate::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
+use crate::proxy::{
+    connection::frames::BotDisconnect, guilds::ready::Ready, supervised::NewsContent, traffic,
+};
 use crate::relay::{Listing, Relay};
 use apolo_base::log::{info, warn};
-use apolo_base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
+use apolo_base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet};
 use apolo_consensus::state::State;
 use apolo_shards::backlog::Needs;
 
 /// How many guilds are read at a time. This is about half a megabyte.
-const BATCH: usize = 32;
+pub(super) const BATCH: usize = 32;
+
+pub(super) const NO_READY: BotDisconnect = BotDisconnect::Refused(4000, "the node has no READY");
 
 /// How often the log says that a process still lacks guilds.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -176,7 +180,7 @@ impl BotSession<'_, '_> {
         if !self.progress.journal().has_read(position) {
             return;
         }
-        self.life.read_guilds(self.connection.socket.is_starting, Instant::now());
+        self.life.read_guilds(self.waits_for_listeners(), Instant::now());
         self.subscriptions.events_wait = self.life.awaits_ready();
         self.start_loaded();
         traffic::began("identified");
@@ -235,17 +239,22 @@ impl BotSession<'_, '_> {
         }
         let Some(ready) = self.ready(&discords).naming(guilds.iter().copied()) else {
             warn!("Discord's READY can't be read, so no bot can be served");
-            return Err(Interruption::Disconnected(BotDisconnect::Refused(
-                4000,
-                "the node has no READY",
-            )));
+            return Err(Interruption::Disconnected(NO_READY));
         };
         self.learn_bot(&discords);
         guilds.into_iter().for_each(|guild| self.knowledge.await_guild(guild));
         self.write_own("READY", &ready);
+        self.note_guilds();
         // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
         self.life.wrote_ready(self.progress.journal().position());
         Ok(())
+    }
+
+    /// Lets the extra clients of the process's start begin.
+    pub(super) fn note_guilds(&self) {
+        if let Some(client) = &self.connection.client {
+            client.role.note_guilds();
+        }
     }
 
     /// The shards whose surveys the start does not wait for. While an old process serves, waiting costs nothing.
@@ -261,14 +270,7 @@ impl BotSession<'_, '_> {
     }
 
     fn ready(&self, discords: &str) -> Ready {
-        let process = &self.claim.process;
-        let (index, total) = (process.bot_shard.index, process.bot_shard.total);
-        Ready {
-            discords: discords.to_owned(),
-            session: process.session.0.clone(),
-            url: self.connection.accepted.url.clone(),
-            share: ShardShare::new(index, total, total).unwrap_or_default(),
-        }
+        Ready::of(&self.claim.process, &self.connection.accepted.url, discords.to_owned())
     }
 
     /// Writes the next guild, or takes the next step towards it. Returns whether it has done anything.
@@ -316,6 +318,9 @@ impl BotSession<'_, '_> {
             return false;
         };
         let Listing { guilds, after, is_whole, .. } = listing;
+        let is_anew = self.life.is_live();
+        let ids = || guilds.iter().map(|it| it.guild).collect();
+        self.share(shard, || NewsContent::Guilds { guilds: ids(), is_anew });
         let leaves =
             self.knowledge.keep_guilds(shard, self.shards, guilds.iter().map(|it| it.guild));
         self.apply(leaves);

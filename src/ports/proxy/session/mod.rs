@@ -18,10 +18,12 @@
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
 //! `held` writes the commands that have waited for the process.
 //! `subscribe` also follows a resharding, and `ending` prepares for the end of a supervised process.
+//! `extra` serves a client without a claim, and `memory` takes a process from one role to the next.
 
 mod calls;
 mod commands;
 pub(super) mod ending;
+mod extra;
 mod feed;
 #[cfg(test)]
 mod fixtures;
@@ -32,6 +34,7 @@ pub(super) mod journal;
 mod knowledge;
 mod life;
 mod load;
+mod memory;
 pub(super) mod presence;
 mod progress;
 mod ready;
@@ -40,7 +43,7 @@ mod subscribe;
 mod subscriptions;
 mod write;
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 
 use tokio::{
     sync::mpsc,
@@ -50,17 +53,16 @@ use tokio::{
 use super::{
     GatewayPort,
     connection::{
-        accepted::GatewayConnection,
-        bot_payload::{Command, split_guilds},
-        frames::BotDisconnect,
+        accepted::GatewayConnection, bot_payload::Command, frames::BotDisconnect,
         socket::BotMessage,
     },
     guilds::library::Library,
+    supervised::{OwnClient, SharedCommand},
     traffic,
 };
 use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
 use apolo_base::log::info;
-use apolo_base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild, when_woken};
+use apolo_base::model::{GuildId, ShardSet, ShardTotal, when_woken};
 use apolo_consensus::lease::Fence;
 use apolo_consensus::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
 use apolo_shards::backlog::Needs;
@@ -70,13 +72,13 @@ use held::SessionCommands;
 use intents::IntentFilter;
 use interactions::InteractionFilter;
 use knowledge::ProcessKnowledge;
-use life::{Interruption, Phase, SessionLife};
-pub(super) use life::{LEASE_MISSED_MAX, SessionEnd};
+use life::{Interruption, Phase, SessionEnd, SessionLife};
 use load::Loads;
 use progress::ReadProgress;
 use release::ClaimReports;
-use subscribe::OldCallServers;
+use subscribe::{OldCallServers, awaits_intent};
 use subscriptions::Subscriptions;
+pub(super) use {extra::ExtraClient, life::LEASE_MISSED_MAX, memory::ProcessMemory};
 
 /// How often a session acknowledges events, and checks where its shards are.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -89,6 +91,8 @@ const BURST: usize = 64;
 
 /// How many commands wait until the process has its guilds, or the shards its intents. Its library sends at most 120 a minute.
 const HELD_COMMANDS_MAX: usize = 1_024;
+
+const SILENT: BotDisconnect = BotDisconnect::Refused(4000, "the bot has read nothing for a minute");
 
 pub(super) struct BotSession<'a, 'c> {
     connection: &'a mut GatewayConnection<'c>,
@@ -133,6 +137,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         ticket: &'a OwnTicket,
         claim: Arc<Claim>,
         resumed_at: Option<u64>,
+        memory: ProcessMemory,
     ) -> Self {
         let (gateway, now) = (connection.gateway, Instant::now());
         let state = gateway.relay.state();
@@ -149,17 +154,19 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let library = Library::of(&claim.process.library);
         let intents =
             IntentFilter::new(claim.process.intents, gateway.relay.state().session_intents());
+        let known = memory.into_known(now);
+        let calls = if known.is_some() { Calls::none(&claim) } else { Calls::new(&claim) };
         let (sender, inbox) = mpsc::unbounded_channel();
         let commands = CommandQueues::new(gateway.relay.clone(), shards);
         let mut check_interval = interval(CHECK_EVERY);
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self {
+        let mut session = Self {
             connection,
             gateway,
             ticket,
             set: state.resharding().live,
             shards,
-            life: SessionLife::new(is_resumed, now),
+            life: SessionLife::new(is_resumed || known.is_some(), now),
             began: now,
             check_interval,
             is_idle: false,
@@ -172,7 +179,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             loads: Loads::default(),
             interactions: InteractionFilter::new(now, claim.follows_loss),
             held: SessionCommands::default(),
-            knowledge: ProcessKnowledge::new(library, intents, Calls::new(&claim)),
+            knowledge: ProcessKnowledge::new(library, intents, calls),
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             last_repeat: 0,
             old_calls: OldCallServers::default(),
@@ -180,16 +187,23 @@ impl<'a, 'c> BotSession<'a, 'c> {
             commands,
             presence: ShownPresence::new(&claim, gateway.presence.as_ref(), &state),
             claim,
+        };
+        if let Some(known) = known {
+            session.remember(known);
         }
+        session
     }
 
-    /// Serves the process until its claim moves or ends.
-    pub(super) async fn run(mut self) -> Result<SessionEnd, BotDisconnect> {
-        if self.life.is_live() {
+    /// Serves the process until its claim moves or ends. `None` if the process has to identify again.
+    pub(super) async fn run(mut self) -> Result<Option<ProcessMemory>, BotDisconnect> {
+        if self.claim.origin == ClaimOrigin::Resumed {
             traffic::began("resumed");
             let bot_shard = self.claim.process.bot_shard;
             info!(%bot_shard, "a process of the bot has resumed its session");
             self.connection.socket.write(self.progress.resumed());
+        }
+        if self.life.is_live() {
+            self.note_guilds();
             std::mem::take(&mut self.connection.commands)
                 .into_iter()
                 .for_each(|it| self.command(it));
@@ -198,7 +212,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         loop {
             let interruption = self.deliver().await;
             if let ControlFlow::Break(result) = self.end(interruption).await {
-                return result;
+                return Ok((result? == SessionEnd::Displaced).then(|| self.into_memory()));
             }
         }
     }
@@ -224,6 +238,13 @@ impl<'a, 'c> BotSession<'a, 'c> {
                     self.check_periodically()
                 }
                 message = self.connection.socket.receive() => message.map(|it| self.take_from_bot(it)).map_err(Interruption::Disconnected),
+                Some(command) = shared_command(&mut self.connection.client) => {
+                    self.command(match command {
+                        SharedCommand::Presence(presence) => Command::Presence(presence),
+                        SharedCommand::Voice(guild, frame) => Command::Guild { guild, frame },
+                    });
+                    Ok(())
+                }
                 read = self.loads.read() => {
                     read.unwrap_or_else(|shard| self.detach(shard));
                     Ok(())
@@ -320,6 +341,15 @@ impl<'a, 'c> BotSession<'a, 'c> {
         }
         match self.demand()? {
             Some(Demand::Resume(sequence)) => return Err(Interruption::Resume(sequence)),
+            Some(Demand::Takeover | Demand::Spares { .. })
+                if self
+                    .connection
+                    .client
+                    .as_ref()
+                    .is_some_and(|it| it.role.gives_way_among(&self.gateway.relay.claims())) =>
+            {
+                return Err(Interruption::Outranked);
+            }
             Some(Demand::Takeover) => return Err(Interruption::Takeover),
             Some(Demand::Spares { has_same_address: true }) => {
                 _ = self.shared_since.get_or_insert_with(Instant::now)
@@ -334,10 +364,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let (now, state) = (Instant::now(), self.gateway.relay.state());
         self.life.follow_lease(!self.fence.is_down(), now)?;
         if self.progress.journal().is_silent(now) {
-            return Err(Interruption::Disconnected(BotDisconnect::Refused(
-                4000,
-                "the bot has read nothing for a minute",
-            )));
+            return Err(Interruption::Disconnected(SILENT));
         }
         if self.life.awaits_return() {
             return Ok(());
@@ -348,8 +375,12 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Err(Interruption::Invalid);
         }
         self.follow_wait(now);
-        self.subscriptions.starts_later = !self.life.has_started() && self.has_predecessor();
-        if self.subscriptions.starts_later && self.gateway.relay.backlogs().forbids_repeats() {
+        self.subscriptions.starts_later =
+            !self.life.has_started() && self.leaves_events_at_owners();
+        if !self.life.has_started()
+            && self.gateway.relay.backlogs().forbids_repeats()
+            && self.has_predecessor()
+        {
             self.subscriptions.guard_lent_events();
         }
         self.follow_owners(&state);
@@ -417,7 +448,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let is_voice = matches!(&command, Command::Guild { frame, .. } if is_voice_command(frame));
         match command {
             // The presence and the voice channels belong to the successor now.
-            Command::Presence(_) if self.life.is_assisting() => {}
+            Command::Presence(it) if self.life.is_assisting() => {
+                self.presence = ShownPresence::of(it)
+            }
             _ if is_voice && self.life.is_assisting() => {}
             // The calls of an earlier process must end first, and only its guilds show them.
             _ if is_voice
@@ -426,7 +459,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             {
                 self.connection.commands.push(command);
             }
-            _ if self.awaits_intent(&command)
+            _ if awaits_intent(self.gateway, &self.claim.process, &command)
                 && self.connection.commands.len() < HELD_COMMANDS_MAX =>
             {
                 self.connection.commands.push(command);
@@ -439,26 +472,14 @@ impl<'a, 'c> BotSession<'a, 'c> {
                     &self.commands,
                 );
             }
-            Command::Guild { guild, frame } => {
-                let target =
-                    if is_voice { CommandTarget::Call(guild) } else { CommandTarget::Guild(guild) };
+            Command::Guild { guild, frame } if is_voice => {
                 if self.knowledge.calls_mut().command(guild, &frame, Instant::now()) == Some(true) {
-                    self.commands.send(target, leave_call(guild));
+                    self.commands.send(CommandTarget::Call(guild), leave_call(guild));
                 }
-                self.members
-                    .take(guild, frame)
-                    .into_iter()
-                    .for_each(|it| self.commands.ask(target, it));
+                self.commands.ask(CommandTarget::Call(guild), frame);
             }
-            Command::Guilds { op, guilds } => {
-                // A frame must fit one shard, even if a resharding switches before it is sent.
-                let next = self.gateway.relay.state().config_of(ShardId(0).side());
-                let totals = [self.shards, next.map_or(self.shards, |it| it.total)];
-                let shards_of = |guild| totals.map(|total| shard_for_guild(guild, total));
-                for (guild, frame) in split_guilds(op, guilds, shards_of) {
-                    self.commands.ask(CommandTarget::Guild(guild), frame);
-                }
-            }
+            Command::Guild { guild, frame } => self.members.request(guild, frame),
+            Command::Guilds { op, guilds } => self.commands.ask_for_guilds(op, guilds),
         }
     }
 
@@ -466,4 +487,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
         info!(%guild, "the bot leaves a voice channel, because the process that joined it has ended or handed over");
         self.commands.send(CommandTarget::Call(guild), leave_call(guild));
     }
+}
+
+async fn shared_command(client: &mut Option<OwnClient>) -> Option<SharedCommand> {
+    let Some(client) = client else { return pending().await };
+    client.commands.recv().await
 }

@@ -5,7 +5,10 @@ use std::{collections::VecDeque, time::Duration};
 use tokio::time::Instant;
 
 use super::journal::{Journal, LIVES_FOR};
-use crate::proxy::connection::frames::{dispatch, resumed};
+use crate::proxy::connection::{
+    frames::{dispatch, resumed},
+    socket::BotSocket,
+};
 use apolo_base::model::{Checkpoint, ShardId};
 
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
@@ -74,6 +77,15 @@ struct UnansweredPing {
     at: Instant,
 }
 
+impl Transmit {
+    pub(super) fn send(self, socket: &mut BotSocket) {
+        socket.write(self.payload);
+        if let Some(ping) = self.ping {
+            socket.ping(ping);
+        }
+    }
+}
+
 impl ReadProgress {
     /// Continues after the payload with this sequence number.
     pub(super) fn after(sequence: u64, now: Instant) -> Self {
@@ -91,6 +103,11 @@ impl ReadProgress {
             outlived: 0,
             probe: None,
         }
+    }
+
+    /// Keeps only the numbers, because answers to pings have gone unheard since the connection's last role.
+    pub(super) fn begin_anew(&mut self, now: Instant) {
+        *self = Self { journal: self.journal.continued(now), ..Self::after(0, now) };
     }
 
     pub(super) const fn journal(&self) -> &Journal<WrittenEvent> {

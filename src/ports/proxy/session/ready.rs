@@ -1,9 +1,9 @@
 //! Lets events wait until a new process has reported that it is ready. Bots load their commands and open their database in
 //! a ready listener, and would ignore earlier events, or crash on them.
 //!
-//! While an old process assists, the owners are not told to start, and so go on lending it events. Otherwise only
-//! interactions are written. The wait ends early if the process needs something that comes among the events. A shard that
-//! stops waits too, within its handlers' time limit.
+//! The owners are not told to start while an old process assists, so that they go on lending it events, or while they
+//! can hold commands. Otherwise only interactions and members are written. The wait ends early if the process needs
+//! something that comes among the events. A shard that stops waits too, within its handlers' time limit.
 
 use tokio::time::Instant;
 
@@ -29,7 +29,8 @@ impl BotSession<'_, '_> {
             is_starting,
             loading_at: *self.gateway.loading_at.lock().unpoisoned(),
             is_stalled: self.progress.journal().is_stalled(now),
-            needs_events: self.commands.has_asked()
+            needs_events: self.commands.has_asked_for_more()
+                || self.commands.has_asked_for_members() && self.subscriptions.holds_back_members()
                 || self.subscriptions.unwritten_guilds().any(|it| self.knowledge.awaits(it)),
         };
         if let Some(end) = self.life.follow_wait(facts, now) {
@@ -42,11 +43,25 @@ impl BotSession<'_, '_> {
         self.start_loaded();
     }
 
-    /// Lets the events of the loaded shards come, unless an old process should still get them.
+    /// Whether the events wait until the process is ready. A bot without a backlog would read them in the history too.
+    pub(super) fn waits_for_listeners(&self) -> bool {
+        let has_backlog = !self.gateway.relay.backlogs().time().is_zero();
+        self.connection.socket.is_starting && (has_backlog || self.has_predecessor())
+    }
+
+    /// Lets the events of the loaded shards come, unless they are better off at the owners.
     pub(super) fn start_loaded(&mut self) {
-        if !self.life.awaits_ready() || !self.has_predecessor() {
+        if !self.life.awaits_ready() || !self.leaves_events_at_owners() {
             self.subscriptions.start_loaded();
         }
+    }
+
+    /// Whether the owners should lend the events to an old process, or hold the commands that this one might ignore.
+    pub(super) fn leaves_events_at_owners(&self) -> bool {
+        let holds = self.gateway.held.is_some()
+            && self.life.awaits_ready()
+            && self.knowledge.awaited().next().is_none();
+        !self.commands.has_asked_for_members() && (holds || self.has_predecessor())
     }
 
     /// Whether a process that this one has displaced is still there.

@@ -43,6 +43,7 @@ impl BotSession<'_, '_> {
             hangs_after: self.hangs_after(),
             has_unhandled: journal.unhandled().next().is_some(),
             is_stalled: journal.is_stalled(Instant::now()),
+            can_go_on: self.can_go_on(),
         };
         if !self.held.queue.is_empty() {
             self.give_back();
@@ -83,6 +84,9 @@ impl BotSession<'_, '_> {
                 EndStep::Leave => {
                     info!(%bot_shard, "a process of the bot has ended its session");
                     self.connection.socket.disconnect();
+                    if let Some(client) = &self.connection.client {
+                        client.role.note_logout();
+                    }
                     self.end_claim(LastMessage::Release).await;
                     break Err(BotDisconnect::Gone);
                 }

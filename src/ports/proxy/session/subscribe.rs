@@ -10,11 +10,11 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{
     BotSession, Interruption, intents::IntentFilter, load::Loads, subscriptions::OwnerNews,
 };
-use crate::proxy::connection::bot_payload::Command;
+use crate::proxy::{GatewayPort, connection::bot_payload::Command};
 use crate::relay::{Listing, Relay, Request, Tagged, ToEntry};
 use apolo_base::log::{info, warn};
 use apolo_base::model::{BotShard, ShardId, ShardSet, shard_for_guild};
-use apolo_consensus::state::{Shard, State};
+use apolo_consensus::state::{Shard, State, claims::BotProcess};
 use apolo_discord::gateway::Intents;
 use apolo_discord::guilds::MemberRequest;
 
@@ -154,11 +154,15 @@ impl BotSession<'_, '_> {
             }
         }
     }
+}
 
-    /// Whether only the shards after a switch can answer this command.
-    pub(super) fn awaits_intent(&self, command: &Command) -> bool {
-        let Command::Guild { guild, frame } = command else { return false };
-        self.claim.process.intents & !self.gateway.intents() & Intents::GUILD_MEMBERS.bits() != 0
-            && MemberRequest::read(*guild, frame).is_some_and(|it| it.is_for_all())
-    }
+/// Whether only the shards after a switch can answer this command.
+pub(super) fn awaits_intent(
+    gateway: &GatewayPort,
+    process: &BotProcess,
+    command: &Command,
+) -> bool {
+    let Command::Guild { guild, frame } = command else { return false };
+    process.intents & !gateway.intents() & Intents::GUILD_MEMBERS.bits() != 0
+        && MemberRequest::read(*guild, frame).is_some_and(|it| it.is_for_all())
 }

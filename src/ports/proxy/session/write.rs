@@ -5,10 +5,12 @@ use tokio::time::Instant;
 use super::{
     BotSession,
     knowledge::{Effect, PreparedEvent},
-    progress::{Transmit, WrittenEvent},
+    progress::WrittenEvent,
     subscriptions::ShardEvent,
 };
+use crate::proxy::supervised::{NewsContent, SharedNews};
 use crate::relay::CommandTarget;
+use apolo_base::model::ShardId;
 use apolo_discord::gateway::Interactions;
 use apolo_shards::backlog::DropReason;
 use apolo_shards::bot::Event;
@@ -76,8 +78,15 @@ impl BotSession<'_, '_> {
 
     /// Writes a payload that can't be sent again.
     pub(super) fn write_own(&mut self, name: &str, data: &str) {
-        let transmit = self.progress.own(name, data, Instant::now());
-        self.write(transmit);
+        self.progress.own(name, data, Instant::now()).send(&mut self.connection.socket);
+    }
+
+    /// Passes news of a shard on to the extra clients of the process's start.
+    pub(super) fn share(&self, shard: ShardId, content: impl Fn() -> NewsContent) {
+        let (source, shards) = (self.claim.process.bot_shard, self.shards);
+        if let Some(client) = &self.connection.client {
+            client.role.share(|| SharedNews { source, shard, shards, content: content() });
+        }
     }
 
     pub(super) fn apply(&mut self, effects: Vec<Effect>) {
@@ -114,6 +123,7 @@ impl BotSession<'_, '_> {
             );
             return self.progress.pass_over(written);
         }
+        self.share(shard, || NewsContent::Event(event.clone()));
         let PreparedEvent { before, data, after } =
             self.knowledge.event(shard, self.shards, &event, data, now);
         self.apply(before);
@@ -133,14 +143,7 @@ impl BotSession<'_, '_> {
         if event.is_repeated {
             self.last_repeat = self.progress.journal().position();
         }
-        self.write(transmit);
+        transmit.send(&mut self.connection.socket);
         self.apply(after);
-    }
-
-    fn write(&mut self, Transmit { payload, ping }: Transmit) {
-        self.connection.socket.write(payload);
-        if let Some(ping) = ping {
-            self.connection.socket.ping(ping);
-        }
     }
 }

@@ -4,9 +4,11 @@
 //! id, which its scripts put into the gateway's URL as `apolo_start`. Only its own node knows the id. A connection of
 //! another start never counts for a deploy, and an older start never displaces a newer one.
 
+mod clients;
 mod dispatched;
 mod starts;
 
+pub(super) use clients::{ClientOrigin, NewsContent, OwnClient, SharedCommand, SharedNews};
 pub(super) use dispatched::DispatchFile;
 pub use starts::{BotStart, StartId};
 
@@ -34,6 +36,8 @@ pub struct SupervisedConnections {
     usages: Arc<Mutex<Vec<MeasuredCopy>>>,
     /// Each REST request that waits for its permit or its answer has a weak reference.
     requests: Arc<()>,
+    /// So has each connection that was displaced a minute ago, outside a deploy.
+    displaced: Arc<()>,
     /// Until when a process that has not connected yet waits to repeat a request.
     retries_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -131,6 +135,16 @@ impl SupervisedConnections {
             .collect()
     }
 
+    /// Whether a connection that another has displaced stays open, although no deploy is about to end its process.
+    pub fn has_displaced(&self) -> bool {
+        Arc::weak_count(&self.displaced) > 0
+    }
+
+    /// Counts such a connection until the result is dropped.
+    pub(super) fn displaced(&self) -> Weak<()> {
+        Arc::downgrade(&self.displaced)
+    }
+
     /// Counts a REST request until the result is dropped.
     pub(super) fn request(&self) -> Weak<()> {
         Arc::downgrade(&self.requests)
@@ -180,6 +194,11 @@ impl SupervisedConnections {
         });
         let (began, answers) = (Instant::now(), answers.clone());
         known.push(KnownConnection { bot_shard, session, start, began, answers });
+    }
+
+    /// A connection has become an extra client, whose silence holds no event back.
+    pub(super) fn forget(&self, answers: &PingAnswers) {
+        self.known.lock().unpoisoned().retain(|it| !Arc::ptr_eq(&it.answers.state, &answers.state));
     }
 }
 

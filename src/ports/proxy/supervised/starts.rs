@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{KnownConnection, SupervisedConnections};
+use super::{KnownConnection, SupervisedConnections, clients::StartClients};
 use apolo_base::hooks::{PlantedFault, is_planted};
 use apolo_base::model::{BotShard, SessionId, Unpoisoned as _};
 use apolo_consensus::state::claims::{BotProcess, ClaimRequest, Claims};
@@ -32,13 +32,21 @@ pub struct BotStart {
     /// The sessions of other processes. Some are added only while a deploy runs two starts.
     foreign: Mutex<HashSet<SessionId>>,
     has_crashed_on_repeats: AtomicBool,
+    pub(super) clients: Arc<Mutex<StartClients>>,
 }
 
 impl BotStart {
     pub fn new(shard: Option<BotShard>) -> Arc<Self> {
         let id = StartId(rand::random());
-        let (foreign, has_crashed_on_repeats) = Default::default();
-        Arc::new(Self { id, shard, began: Instant::now(), foreign, has_crashed_on_repeats })
+        let (foreign, has_crashed_on_repeats, clients) = Default::default();
+        Arc::new(Self {
+            id,
+            shard,
+            began: Instant::now(),
+            foreign,
+            has_crashed_on_repeats,
+            clients,
+        })
     }
 
     /// Whether one of its processes has crashed on events that Discord would not have sent again.
@@ -115,7 +123,7 @@ impl SupervisedConnections {
     }
 
     /// The oldest comes first.
-    fn starts(&self) -> Vec<Arc<BotStart>> {
+    pub(super) fn starts(&self) -> Vec<Arc<BotStart>> {
         self.starts.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -3,7 +3,10 @@
 //! A process gets each guild as it was before the first change that still waits. Otherwise it would see a change twice:
 //! in the guild, and as an event.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -70,6 +73,29 @@ impl Opening {
 }
 
 impl EventQueue {
+    /// Drops the events that have waited for `time`, if the subscription is a new process's and no old one assists. The
+    /// claim of a crashed process keeps them from being dropped sooner. Interactions are in no channel's history, so they stay.
+    pub(in crate::backlog) fn drop_older(
+        &mut self,
+        subscribe: Subscribe,
+        time: Duration,
+        now: Instant,
+    ) {
+        let Subscribe { claim, needs, written, .. } = subscribe;
+        let is_new =
+            claim > self.last_claim && needs == Needs::Guilds && written == Checkpoint::default();
+        if !is_new || self.predecessor.is_some() {
+            return;
+        }
+        for at in 0..self.entries.partition_point(|it| now - it.at >= time) {
+            if self.entries[at].kind != EntryKind::Interaction {
+                self.gap = self.gap.max(Some(self.entries[at].position));
+                self.discard(at, DropReason::Age);
+            }
+        }
+        self.pop_closed();
+    }
+
     /// Makes a subscription the queue's reader. `taken` is the last event of `shard`.
     pub(in crate::backlog) fn subscribe(
         &mut self,

@@ -512,3 +512,36 @@ async fn an_interaction_that_a_crashed_process_has_answered_does_not_count_as_dr
 
     assert_eq!(backlogs.status()[&bot_shard(0)].dropped, 1);
 }
+
+#[test]
+fn a_new_process_gets_no_event_older_than_the_backlog_time_except_for_interactions() {
+    for (seconds, expected) in [(0, vec![2]), (5, vec![2, 3]), (20, vec![2, 1, 3])] {
+        let mut rig = Rig::new();
+        rig.backlog.time = Duration::from_secs(seconds);
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+        rig.push("INTERACTION_CREATE", GUILDS[0], 1);
+        rig.now += Duration::from_secs(10);
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+        let got = rig.start(0, 5).got();
+
+        assert_eq!(got, expected, "{seconds} s");
+        let dropped: u64 = rig.dropped().iter().map(|(_, events)| events).sum();
+        assert_eq!(dropped, 3 - expected.len() as u64);
+    }
+}
+
+#[test]
+fn without_a_backlog_a_deploy_and_a_process_that_goes_on_still_lose_no_change() {
+    for has_predecessor in [true, false] {
+        let mut rig = Rig::new();
+        rig.backlog.time = Duration::ZERO;
+        rig.push("MESSAGE_CREATE", GUILDS[1], 1);
+        let _old = has_predecessor.then(|| rig.predecessor(0));
+        rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+
+        let process = rig.subscribe((0, 6), Needs::Guilds, u64::from(!has_predecessor)).unwrap();
+
+        assert_eq!((process.got(), rig.dropped()), (vec![2], vec![]));
+    }
+}

@@ -215,6 +215,7 @@ impl HealthMonitor {
             awaits_bot: groups.iter().any(|group| group.absent_ms.is_some()),
             bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
             bot_awaits_discord: self.connections.awaits_discord(now),
+            has_displaced_bot: self.connections.has_displaced(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
             ..NodeSigns::of_the_disk(&self.pulse)

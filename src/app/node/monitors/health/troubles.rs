@@ -151,6 +151,7 @@ impl ObservedNode {
             self.of_its_absence(),
             self.of_its_disk(),
             self.of_its_bot(),
+            self.of_a_displaced_bot(),
             self.of_starvation(),
             self.of_a_pause(),
             self.of_its_flags(),
@@ -195,6 +196,15 @@ impl ObservedNode {
             "a process of the bot at {name} has answered nothing for {seconds} s: it hangs, or its event loop is blocked"
         );
         Some(trouble("botSilent", Degraded, text))
+    }
+
+    fn of_a_displaced_bot(&self) -> Option<Trouble> {
+        let name = self.signs.has_displaced_bot.then_some(&self.name)?;
+        let text = format!(
+            "a connection of the bot at {name} gets no events, because another has replaced it: stop the old process; \
+             if the bot logs in twice, use one client, or start it with `apolo run`"
+        );
+        Some(trouble("botDisplaced", Healthy, text))
     }
 
     fn of_starvation(&self) -> Option<Trouble> {

@@ -49,6 +49,9 @@ pub(super) struct NodeSigns {
     /// Whether a process that is starting there waits for Discord's REST API.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) bot_awaits_discord: bool,
+    /// Whether a connection there has stayed open for a minute after another has displaced it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_displaced_bot: bool,
     /// How long the bot's last start took, as far as the node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_start_ms: Option<u64>,

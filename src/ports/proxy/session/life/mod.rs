@@ -33,10 +33,10 @@ const READY_WITH_OTHERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// How a session ends while its connection goes on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::proxy) enum SessionEnd {
+pub(super) enum SessionEnd {
     /// The process has to identify again.
     Invalid,
-    /// Another process has taken over, and this one waits for its end.
+    /// Another process has taken over. This one waits for its end, or becomes an extra client.
     Displaced,
 }
 
@@ -47,6 +47,8 @@ pub(super) enum Interruption {
     /// The process has connected again, with the payloads up to this sequence number.
     Resume(u64),
     Takeover,
+    /// Another client of the same start takes over. This one must not assist, or the other would miss those events.
+    Outranked,
     /// The process has missed something that only a new READY can mend.
     Invalid,
     /// The cluster has counted this node as lost, and the claim will not return.
@@ -104,6 +106,8 @@ pub(super) struct EndFacts {
     pub(super) has_unhandled: bool,
     /// Whether it answers no ping.
     pub(super) is_stalled: bool,
+    /// Whether it could do without another READY in its next role.
+    pub(super) can_go_on: bool,
 }
 
 /// The next step towards a session's end.
@@ -134,6 +138,7 @@ pub(super) enum EndStep {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum PingCause {
     Takeover,
+    Outranked,
     Invalid,
     Stop,
     /// The new process has ended. The old one takes over again, and must not get its last events twice.
@@ -154,14 +159,16 @@ pub(super) struct SessionLife {
     is_ending: bool,
     /// The last event that the process had begun, if it hung when the session was interrupted.
     hung_after: Option<u64>,
+    /// The phase in which it was interrupted, if the process can go on from there in another role.
+    left_claim_in: Option<Phase>,
 }
 
 /// The start.
 impl SessionLife {
-    /// A resumed session has its guilds already.
-    pub(super) fn new(is_resumed: bool, now: Instant) -> Self {
+    /// A process that has had its READY gets none.
+    pub(super) fn new(has_ready: bool, now: Instant) -> Self {
         Self {
-            phase: if is_resumed {
+            phase: if has_ready {
                 Phase::Live
             } else {
                 Phase::Listing { late: now + LISTED_WITHIN }
@@ -171,6 +178,7 @@ impl SessionLife {
             paused_at: None,
             is_ending: false,
             hung_after: None,
+            left_claim_in: None,
         }
     }
 
@@ -285,6 +293,10 @@ impl SessionLife {
         self.hung_after
     }
 
+    pub(super) const fn left_claim_in(&self) -> Option<Phase> {
+        self.left_claim_in
+    }
+
     pub(super) fn interrupt(&mut self, interruption: Interruption, facts: EndFacts) -> EndStep {
         if self.is_assisting() {
             return match interruption {
@@ -296,8 +308,10 @@ impl SessionLife {
             };
         }
         self.hung_after = facts.hangs_after;
+        self.left_claim_in = facts.can_go_on.then_some(self.phase);
         match interruption {
             Interruption::Takeover => EndStep::LastPing(PingCause::Takeover),
+            Interruption::Outranked => EndStep::LastPing(PingCause::Outranked),
             Interruption::Resume(sequence) => EndStep::ReleaseForResume(sequence),
             // The process reads the events that are on their way before the op 9, so its next session must not get them again.
             Interruption::Invalid if facts.has_unhandled && !facts.is_stalled => {
@@ -331,12 +345,19 @@ impl SessionLife {
             (PingCause::Takeover, _) => {
                 let assists = self.has_started() && answer.is_ok() && can_lend;
                 (self.phase, self.waits_since) = (Phase::Assisting, None);
+                // Its unread events may come again, which needs a new session.
+                self.left_claim_in.take_if(|_| answer.is_err());
                 EndStep::HandOver(if assists { LastMessage::Assist } else { LastMessage::Release })
             }
             (PingCause::Invalid, Ok(()) | Err(Stopping)) => {
                 EndStep::EndClaim(LastMessage::Release, Ok(SessionEnd::Invalid))
             }
-            (PingCause::Invalid, Err(end)) => EndStep::EndClaim(LastMessage::Release, Err(end)),
+            (PingCause::Outranked, Ok(()) | Err(Stopping)) => {
+                EndStep::EndClaim(LastMessage::Release, Ok(SessionEnd::Displaced))
+            }
+            (PingCause::Invalid | PingCause::Outranked, Err(end)) => {
+                EndStep::EndClaim(LastMessage::Release, Err(end))
+            }
             (PingCause::Stop, _) => EndStep::Release { is_read: answer.is_ok() },
             (PingCause::Fallback, Err(end @ (Done | Gone))) => EndStep::StopAssisting(Err(end)),
             (PingCause::Fallback, _) => EndStep::StopAssisting(Ok(SessionEnd::Displaced)),

@@ -10,7 +10,8 @@ use super::{
 const REFUSED: BotDisconnect = BotDisconnect::Refused(4000, "a reason");
 const INVALID: EndStep = EndClaim(LastMessage::Release, Ok(SessionEnd::Invalid));
 const DISPLACED: EndStep = StopAssisting(Ok(SessionEnd::Displaced));
-const IDLE: EndFacts = EndFacts { hangs_after: None, has_unhandled: false, is_stalled: false };
+const IDLE: EndFacts =
+    EndFacts { hangs_after: None, has_unhandled: false, is_stalled: false, can_go_on: true };
 const READING: EndFacts = EndFacts { has_unhandled: true, ..IDLE };
 const STALLED: EndFacts = EndFacts { is_stalled: true, ..READING };
 
@@ -47,6 +48,7 @@ fn assisting() -> impl Iterator<Item = SessionLife> {
 fn each_interruption_has_one_first_step_in_all_phases_with_the_claim() {
     for (interruption, facts, step) in [
         (Interruption::Takeover, IDLE, LastPing(PingCause::Takeover)),
+        (Interruption::Outranked, IDLE, LastPing(PingCause::Outranked)),
         (Interruption::Resume(7), READING, ReleaseForResume(7)),
         (Interruption::Invalid, IDLE, INVALID),
         (Interruption::Invalid, READING, LastPing(PingCause::Invalid)),
@@ -192,4 +194,37 @@ fn a_blocked_process_gets_its_events_early_only_if_it_needs_them() {
         Some(WaitEnd::Needed)
     );
     assert!(life.has_started());
+}
+
+#[test]
+fn an_outranked_client_ends_its_claim_and_does_not_assist() {
+    for (answer, result) in [
+        (Ok(()), Ok(SessionEnd::Displaced)),
+        (Err(Stopping), Ok(SessionEnd::Displaced)),
+        (Err(Gone), Err(Gone)),
+    ] {
+        for mut life in with_claim() {
+            let step = life.answer(PingCause::Outranked, answer, true);
+
+            assert_eq!(step, EndClaim(LastMessage::Release, result));
+            assert!(!life.is_assisting());
+        }
+    }
+}
+
+#[test]
+fn a_displaced_process_goes_on_without_ready_only_if_it_can_and_has_read_its_events() {
+    for (can_go_on, answer, goes_on) in
+        [(true, Ok(()), true), (false, Ok(()), false), (true, Err(Stopping), false)]
+    {
+        for mut life in with_claim() {
+            let phase = life.phase();
+            life.interrupt(Interruption::Takeover, EndFacts { can_go_on, ..READING });
+            life.answer(PingCause::Takeover, answer, true);
+
+            life.interrupt(Interruption::ClaimLost, IDLE);
+
+            assert_eq!(life.left_claim_in(), goes_on.then_some(phase));
+        }
+    }
 }

@@ -52,7 +52,7 @@ pub(super) struct Subscriptions {
     early_events: VecDeque<ShardEvent>,
     /// Whether a feed may have a listing whose guilds are not being loaded yet.
     has_listings: bool,
-    /// Whether only interactions may be written.
+    /// Whether only interactions and members may be written.
     pub(super) events_wait: bool,
     /// Whether an old process should still get the events.
     pub(super) starts_later: bool,
@@ -117,6 +117,19 @@ impl Subscriptions {
             starts_later: false,
             are_kept: false,
         }
+    }
+
+    /// Passes over the events of a shard that the process has got in its last role.
+    pub(super) fn continue_after(&mut self, shard: ShardId, before: Feed) {
+        if let Some(feed) = self.feeds.get_mut(&shard) {
+            (feed.written, feed.handled, feed.early) =
+                (before.written, before.written, before.early);
+        }
+    }
+
+    /// Ends all channels, and returns how far the process has come.
+    pub(super) fn into_feeds(self) -> impl Iterator<Item = (ShardId, Feed)> {
+        self.feeds.into_iter().map(|(shard, feed)| (shard, Feed { channel: None, ..feed }))
     }
 
     /// Begins anew with other shards, after a resharding.
@@ -244,8 +257,7 @@ impl Subscriptions {
             _ if is_releasing => {}
             ToEntry::Delivery(Delivery::Event(mut event)) => {
                 feed.may_have_gap = false;
-                event.is_early |= (self.events_wait || self.events.len() >= OVERTAKEN_FROM)
-                    && event.name.as_str() == "INTERACTION_CREATE";
+                event.is_early |= self.overtakes(&event);
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
                 queue.push_back(ShardEvent { shard, event });
             }
@@ -274,6 +286,18 @@ impl Subscriptions {
             ToEntry::Done | ToEntry::Chunk(_) => {}
         }
         None
+    }
+
+    fn overtakes(&self, event: &WaitingEvent) -> bool {
+        // discord.py would discard the join of a member that a chunk has shown.
+        let comes_first = |it: &ShardEvent| {
+            it.event.guild == event.guild && it.event.name.as_str().starts_with("GUILD_")
+        };
+        match event.name.as_str() {
+            "INTERACTION_CREATE" => self.events_wait || self.events.len() >= OVERTAKEN_FROM,
+            "GUILD_MEMBERS_CHUNK" => self.events_wait && !self.events.iter().any(comes_first),
+            _ => false,
+        }
     }
 
     fn outdate(&mut self, shard: ShardId) -> OwnerNews {
@@ -345,6 +369,11 @@ impl Subscriptions {
         }
     }
 
+    /// Whether a resumed session has yet to learn which guilds its process has.
+    pub(super) fn lacks_list(&self) -> bool {
+        self.feeds.values().any(|feed| feed.needs == Needs::List)
+    }
+
     pub(super) fn lacks_guilds(&self) -> bool {
         self.lacking_guilds().next().is_some()
     }
@@ -374,6 +403,17 @@ impl Subscriptions {
         events
             .filter(|it| matches!(it.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE"))
             .filter_map(|it| it.guild)
+    }
+
+    /// Whether the answer to a request for members is among the unwritten events, or they may leave no room for it.
+    pub(super) fn holds_back_members(&self) -> bool {
+        let mut bytes = BTreeMap::<ShardId, u32>::new();
+        self.events.iter().any(|ShardEvent { shard, event }| {
+            let sum = bytes.entry(*shard).or_default();
+            *sum = sum.saturating_add(event.bytes());
+            *sum >= self.window / 2
+                || matches!(event.name.as_str(), "GUILD_MEMBERS_CHUNK" | "RATE_LIMITED")
+        })
     }
 
     pub(super) fn forget_events(&mut self) {

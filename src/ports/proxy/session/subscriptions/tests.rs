@@ -267,3 +267,30 @@ fn a_process_gets_its_guilds_anew_if_a_move_has_passed_events_that_no_owner_had_
 
     assert_eq!(is_outdated, [true, false, false]);
 }
+
+#[test]
+fn members_overtake_waiting_messages_but_no_change_of_their_guild() {
+    let (mut rig, owner) = Rig::new(Needs::Nothing);
+    rig.subscriptions.events_wait = true;
+    let mut overtakes_after = |name, sequence| {
+        rig.deliver(&owner, Delivery::Event(event(name, sequence)));
+        rig.deliver(&owner, Delivery::Event(event("GUILD_MEMBERS_CHUNK", sequence + 1)));
+        (rig.subscriptions.next_early_event().is_some(), rig.subscriptions.holds_back_members())
+    };
+
+    assert_eq!(overtakes_after("MESSAGE_CREATE", 1), (true, false));
+    assert_eq!(overtakes_after("GUILD_MEMBER_ADD", 3), (false, true));
+}
+
+#[test]
+fn a_refused_request_and_a_half_full_window_hold_members_back() {
+    let large = WaitingEvent { raw: " ".repeat(1 << 20).into(), ..message(1) };
+    for waiting in [event("RATE_LIMITED", 1), large] {
+        let (mut rig, owner) = Rig::new(Needs::Nothing);
+        rig.subscriptions.events_wait = true;
+
+        rig.deliver(&owner, Delivery::Event(waiting));
+
+        assert!(rig.subscriptions.holds_back_members());
+    }
+}

@@ -1,0 +1,361 @@
+//! Serves an extra client: a connection that has no claim, because another client of its start has it.
+//!
+//! It gets READY and the newest guilds, and then each event that the sessions of its start write. So it moves with its
+//! start in a deploy. It acknowledges nothing and delays no session. A session of its own at Discord would spend an
+//! identify, and would handle events twice in a deploy.
+
+use std::{collections::VecDeque, future::pending, time::Duration};
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::{
+    CHECK_EVERY, HELD_COMMANDS_MAX, SILENT,
+    calls::{Calls, is_voice_command},
+    commands::{CommandQueues, MemberAnswers, ShownPresence},
+    feed::Feed,
+    intents::IntentFilter,
+    knowledge::{Effect, ProcessKnowledge},
+    load::{BATCH, NO_READY},
+    memory::{KnownProcess, ProcessMemory},
+    progress::ReadProgress,
+    subscribe::awaits_intent,
+};
+use crate::proxy::{
+    connection::{
+        accepted::GatewayConnection, bot_payload::Command, frames::BotDisconnect,
+        socket::BotMessage,
+    },
+    guilds::{
+        library::Library,
+        ready::{Ready, unavailable},
+    },
+    supervised::{NewsContent, OwnClient, SharedCommand, SharedNews},
+};
+use crate::relay::count_dropped_command;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{BotShard, GuildId, Sequence, ShardId, ShardTotal, shard_for_guild};
+use apolo_discord::gateway::EventName;
+use apolo_shards::backlog::Needs;
+use apolo_shards::bot::{Event, guild_of};
+use apolo_shards::held::with_interaction;
+
+/// How many bytes of events may wait for an extra client. That is half a backlog, which a new session writes at once.
+const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// How long the claim stays free for a client that logs out and in again.
+const CLAIMS_AFTER: Duration = Duration::from_secs(2);
+
+/// The same after a broken connection. Libraries connect again sooner, and would lose the events that this client takes.
+const CLAIMS_AFTER_BREAK: Duration = Duration::from_secs(15);
+
+pub(in crate::proxy) struct ExtraClient<'a, 'c> {
+    connection: &'a mut GatewayConnection<'c>,
+    client: &'a mut OwnClient,
+    known: KnownProcess,
+    /// The journal's position of READY, once that is written.
+    ready_at: Option<u64>,
+    /// The guilds to write before the next event, shard by shard.
+    unread: VecDeque<GuildId>,
+    reading: Option<BoxFuture<'static, OwnerAnswer>>,
+    waiting: VecDeque<SharedNews>,
+    waiting_bytes: usize,
+    commands: CommandQueues,
+    members: MemberAnswers,
+    /// Since when it is next for the claim.
+    next_since: Option<Instant>,
+}
+
+enum OwnerAnswer {
+    Ready(String),
+    /// The data of the first unread guilds. It is empty if the owner has not answered.
+    Guilds(Vec<Option<String>>),
+}
+
+impl<'a, 'c> ExtraClient<'a, 'c> {
+    pub(in crate::proxy) fn new(
+        connection: &'a mut GatewayConnection<'c>,
+        client: &'a mut OwnClient,
+        memory: ProcessMemory,
+    ) -> Self {
+        let (relay, process, now) =
+            (&connection.gateway.relay, client.role.process(), Instant::now());
+        let intents = IntentFilter::new(process.intents, relay.state().session_intents());
+        let mut knowledge =
+            ProcessKnowledge::new(Library::of(&process.library), intents, Calls::of_others());
+        let (ready_at, progress, presence, feeds) = match memory.into_known(now) {
+            Some(known) => {
+                knowledge.take_guilds_of(known.knowledge);
+                (Some(0), known.progress, known.presence, known.feeds)
+            }
+            None => (None, ReadProgress::after(0, now), None, Default::default()),
+        };
+        let shards = connection.gateway.shards().unwrap_or(ShardTotal::ONE);
+        let mut unread: Vec<_> = knowledge.awaited().filter(|_| intents.gets_guilds()).collect();
+        unread.sort_by_key(|guild| shard_for_guild(*guild, shards));
+        let commands = CommandQueues::new(relay.clone(), shards);
+        Self {
+            connection,
+            client,
+            known: KnownProcess { progress, knowledge, presence, feeds },
+            ready_at,
+            unread: unread.into(),
+            reading: None,
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            members: MemberAnswers::new(commands.clone()),
+            commands,
+            next_since: None,
+        }
+    }
+
+    /// Serves the client until it should ask for the claim.
+    pub(in crate::proxy) async fn run(mut self) -> Result<ProcessMemory, BotDisconnect> {
+        let process = self.client.role.process();
+        let (bot_shard, library) = (process.bot_shard, process.library.as_str());
+        info!(%bot_shard, library, "the bot has logged in more than once, so this client gets the events of another");
+        let mut check_interval = interval(CHECK_EVERY);
+        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let gets_members = self.known.progress.has_room() && self.has_read_ready();
+            let reading = self.reading.as_mut();
+            tokio::select! {
+                biased;
+                () = self.connection.accepted.stop.cancelled() => return Err(BotDisconnect::Stopping),
+                _ = check_interval.tick() => if self.check_periodically(Instant::now())? {
+                    break;
+                },
+                message = self.connection.socket.receive() => match message? {
+                    BotMessage::Pong(payload) => drop(self.known.progress.pong(&payload, Instant::now())),
+                    BotMessage::Command(command) => self.command(command),
+                },
+                answer = async { match reading { Some(it) => it.await, None => pending().await } } => {
+                    self.take_answer(answer)?;
+                }
+                Some(chunk) = self.members.chunks.recv(), if gets_members => {
+                    self.write("GUILD_MEMBERS_CHUNK", &chunk);
+                }
+                Some(news) = self.client.news.recv() => self.take_news(news)?,
+            }
+            self.write_waiting();
+        }
+        info!(%bot_shard, "the bot's other client has gone, so this one takes over");
+        self.client.role.step_up();
+        Ok(self
+            .ready_at
+            .map_or(ProcessMemory::Empty, |_| ProcessMemory::Known(Box::new(self.known))))
+    }
+
+    /// Returns whether the client should ask for the claim.
+    fn check_periodically(&mut self, now: Instant) -> Result<bool, BotDisconnect> {
+        let (gateway, role) = (self.connection.gateway, self.client.role.clone());
+        let (state, process) = (gateway.relay.state(), role.process());
+        if self.known.progress.journal().is_silent(now) {
+            return Err(SILENT);
+        }
+        self.ping();
+        self.known
+            .knowledge
+            .set_intents(IntentFilter::new(process.intents, state.session_intents()));
+        std::mem::take(&mut self.connection.commands).into_iter().for_each(|it| self.command(it));
+        if self.ready_at.is_none()
+            && self.reading.is_none()
+            && gateway.may_begin(process).map_err(|it| self.connection.refused(it))?
+            && role.has_session()
+        {
+            self.reading = Some(gateway.relay.clone().any_ready().map(OwnerAnswer::Ready).boxed());
+        }
+        // The other client can't come back without a lease, or while their process is blocked.
+        let is_next = role.is_next()
+            && gateway.lease.holds()
+            && !gateway.supervised.is_barred(process.bot_shard, self.connection.accepted.start);
+        self.known.progress.set_waiting(is_next);
+        let is_next = is_next && !self.known.progress.journal().is_stalled(now);
+        self.next_since = is_next.then(|| self.next_since.unwrap_or(now));
+        let after = if role.expects_return() { CLAIMS_AFTER_BREAK } else { CLAIMS_AFTER };
+        let has_all =
+            self.unread.is_empty() && self.waiting.is_empty() && self.client.news.is_empty();
+        Ok(self.next_since.is_some_and(|since| now >= since + after)
+            && (self.ready_at.is_none() || has_all && self.has_read_ready()))
+    }
+
+    fn command(&mut self, command: Command) {
+        let (gateway, role) = (self.connection.gateway, &self.client.role);
+        // A presence or a call waits while no session could send it.
+        let waits = awaits_intent(gateway, role.process(), &command) || !role.has_session();
+        match command {
+            _ if waits && self.connection.commands.len() < HELD_COMMANDS_MAX => {
+                self.connection.commands.push(command);
+            }
+            Command::Presence(presence) => {
+                role.pass_on(&SharedCommand::Presence(presence.clone()));
+                self.known.presence = Some(ShownPresence::of(presence));
+            }
+            Command::Guild { guild, frame } if is_voice_command(&frame) => {
+                if !role.pass_on(&SharedCommand::Voice(guild, frame)) {
+                    let shard = shard_for_guild(guild, gateway.shards().unwrap_or(ShardTotal::ONE));
+                    count_dropped_command(shard, "no other client of the bot has its guild");
+                }
+            }
+            Command::Guild { guild, frame } => self.members.request(guild, frame),
+            Command::Guilds { op, guilds } => self.commands.ask_for_guilds(op, guilds),
+        }
+    }
+
+    fn take_answer(&mut self, answer: OwnerAnswer) -> Result<(), BotDisconnect> {
+        self.reading = None;
+        match answer {
+            OwnerAnswer::Ready(discords) => self.write_ready(discords)?,
+            OwnerAnswer::Guilds(all) => {
+                let guilds: Vec<_> =
+                    self.unread.drain(..all.len().min(self.unread.len())).collect();
+                for (guild, data) in guilds.into_iter().zip(all) {
+                    let data = data.unwrap_or_else(|| unavailable(guild).to_string());
+                    let effects = self.known.knowledge.guild(guild, data);
+                    self.apply(effects);
+                }
+            }
+        }
+        self.ping();
+        Ok(())
+    }
+
+    fn write_ready(&mut self, discords: String) -> Result<(), BotDisconnect> {
+        let (state, process) = (self.connection.gateway.relay.state(), self.client.role.process());
+        let counted = state.guild_counts().values().flat_map(|it| it.guilds()).map(|it| it.guild);
+        let guilds: Vec<_> = counted.filter(|guild| process.bot_shard.has(*guild)).collect();
+        let ready = Ready::of(process, &self.connection.accepted.url, discords);
+        let knowledge = &mut self.known.knowledge;
+        knowledge.set_bot(ready.bot().unwrap_or_default());
+        guilds.iter().for_each(|guild| knowledge.await_guild(*guild));
+        self.unread.extend(guilds.iter().filter(|_| knowledge.gets_guilds()));
+        self.write("READY", &ready.naming(guilds).ok_or(NO_READY)?);
+        self.ready_at = Some(self.known.progress.journal().position());
+        Ok(())
+    }
+
+    fn take_news(&mut self, news: SharedNews) -> Result<(), BotDisconnect> {
+        self.waiting_bytes += bytes_of(&news);
+        self.waiting.push_back(news);
+        if self.waiting_bytes > WAITING_BYTES_MAX {
+            (self.waiting, self.waiting_bytes) = Default::default();
+            if self.ready_at.is_some() {
+                let bot_shard = self.client.role.process().bot_shard;
+                warn!(%bot_shard, "an extra client of the bot has left 16 MiB of events unread, so it loses them and has to identify again");
+                return Err(BotDisconnect::Refused(4009, "the client reads its events too slowly"));
+            }
+        }
+        Ok(())
+    }
+
+    /// discord.js takes guilds that arrive with READY for joins.
+    fn has_read_ready(&self) -> bool {
+        self.ready_at.is_some_and(|at| self.known.progress.journal().has_read(at))
+    }
+
+    fn write_waiting(&mut self) {
+        while self.has_read_ready() && self.reading.is_none() && self.known.progress.has_room() {
+            if !self.unread.is_empty() {
+                return self.ask_for_guilds();
+            }
+            let Some(news) = self.waiting.pop_front() else { return };
+            self.waiting_bytes -= bytes_of(&news);
+            self.write_news(news);
+        }
+    }
+
+    fn ask_for_guilds(&mut self) {
+        if !self.known.progress.has_room_for_guilds() {
+            return;
+        }
+        let relay = self.connection.gateway.relay.clone();
+        let (state, intents) = (relay.state(), self.client.role.process().intents);
+        let key_of = |guild: &GuildId| state.key_for_command(*guild, false);
+        let Some(key) = self.unread.front().and_then(key_of) else { return };
+        let batch = self.unread.iter().take(BATCH).take_while(|it| key_of(it) == Some(key));
+        let batch = batch.map(|guild| (*guild, Sequence(u64::MAX))).collect();
+        let with_members = self.known.knowledge.library().gets_members(intents);
+        let reading = async move {
+            let read = relay.guilds(key, batch, with_members).await;
+            if read.is_none() {
+                sleep(CHECK_EVERY).await;
+            }
+            OwnerAnswer::Guilds(read.unwrap_or_default())
+        };
+        self.reading = Some(reading.boxed());
+    }
+
+    fn write_news(&mut self, SharedNews { source, shard, shards, content }: SharedNews) {
+        let (own, knowledge) = (self.client.role.process().bot_shard, &mut self.known.knowledge);
+        match content {
+            NewsContent::Event(event) => {
+                let feed = self.known.feeds.entry((source, shards, shard));
+                let feed = feed.or_insert_with(|| Feed::new(Needs::Nothing));
+                let name = event.name.as_str();
+                let is_own = name == "READY"
+                    || BotShard::of_event(own.total, event.guild, (shard, shards)) == own;
+                let is_foreign_answer =
+                    name == "GUILD_MEMBERS_CHUNK" && !self.commands.has_asked_for_members();
+                if !feed.write(event.position, event.is_early) || !is_own || is_foreign_answer {
+                    return;
+                }
+                let payload = Event::undecoded(event.name.clone(), event.raw.clone());
+                let data = payload.data().unwrap_or("null");
+                let prepared = knowledge.event(shard, shards, &event, data, Instant::now());
+                self.apply(prepared.before);
+                if let Some(data) = prepared.data {
+                    self.write(name, &data);
+                }
+                self.apply(prepared.after);
+            }
+            NewsContent::Held(raw) => {
+                let guild = guild_of("INTERACTION_CREATE", &raw);
+                let event = Event::undecoded(EventName::new("INTERACTION_CREATE"), raw);
+                if BotShard::of_event(own.total, guild, (ShardId(0), ShardTotal::ONE)) == own {
+                    self.write(event.name(), event.data().unwrap_or("null"));
+                }
+            }
+            NewsContent::Guilds { guilds, is_anew } => {
+                let lacks = |it: &&GuildId| is_anew || !knowledge.is_available(**it);
+                let wanted = guilds.iter().filter(|it| own.has(**it) && knowledge.gets_guilds());
+                self.unread.extend(wanted.filter(lacks));
+                if is_anew {
+                    let others: Vec<_> = knowledge.guilds().filter(|it| !source.has(*it)).collect();
+                    let leaves =
+                        knowledge.keep_guilds(shard, shards, guilds.into_iter().chain(others));
+                    self.apply(leaves);
+                }
+            }
+        }
+    }
+
+    /// The sessions look after the calls.
+    fn apply(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            if let Effect::Write { name, data } = effect {
+                self.write(name, &data);
+            }
+        }
+    }
+
+    fn write(&mut self, name: &str, data: &str) {
+        let may_be_held = name == "INTERACTION_CREATE" && self.connection.gateway.held.is_some();
+        let mended = may_be_held.then(|| with_interaction(data)).flatten();
+        let data = mended.as_deref().unwrap_or(data);
+        self.known.progress.own(name, data, Instant::now()).send(&mut self.connection.socket);
+    }
+
+    fn ping(&mut self) {
+        if let Some(ping) = self.known.progress.ping(true, Instant::now()) {
+            self.connection.socket.ping(ping);
+        }
+    }
+}
+
+fn bytes_of(news: &SharedNews) -> usize {
+    match &news.content {
+        NewsContent::Event(event) => event.raw.len(),
+        NewsContent::Held(raw) => raw.len(),
+        NewsContent::Guilds { guilds, .. } => size_of_val(guilds.as_slice()),
+    }
+}

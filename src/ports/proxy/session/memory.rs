@@ -1,0 +1,82 @@
+//! What a connection keeps when its role changes, so that its process needs no second READY.
+//!
+//! A second READY would run the bot's ready listeners again, and so start its timers twice. A RESUME would not do either,
+//! because the process has missed the changes that others have handled. So it gets its guilds anew, as after a gap.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use super::{
+    BotSession, Phase, commands::ShownPresence, feed::Feed, knowledge::ProcessKnowledge,
+    progress::ReadProgress,
+};
+use apolo_base::model::{BotShard, ShardId, ShardTotal};
+
+/// What this node knows of a connection's process.
+#[derive(Debug)]
+pub(in crate::proxy) enum ProcessMemory {
+    /// It has got no READY yet.
+    Empty,
+    Known(Box<KnownProcess>),
+    /// It can only resume its session, or identify again.
+    Unknown,
+}
+
+#[derive(Debug)]
+pub(in crate::proxy) struct KnownProcess {
+    pub(super) progress: ReadProgress,
+    pub(super) knowledge: ProcessKnowledge,
+    /// `None` stands for that of its IDENTIFY.
+    pub(super) presence: Option<ShownPresence>,
+    /// Which events it has got, by the bot shard that they were sent to.
+    pub(super) feeds: BTreeMap<(BotShard, ShardTotal, ShardId), Feed>,
+}
+
+impl ProcessMemory {
+    /// What is known, ready for the next role.
+    pub(super) fn into_known(self, now: Instant) -> Option<KnownProcess> {
+        let Self::Known(mut known) = self else { return None };
+        known.progress.begin_anew(now);
+        Some(*known)
+    }
+}
+
+impl BotSession<'_, '_> {
+    /// Whether the process can do without another READY. After a voice call it can't: its successor ends that call, and
+    /// only its ready listener would join again.
+    pub(super) fn can_go_on(&self) -> bool {
+        !self.subscriptions.lacks_list() && !self.knowledge.has_calls()
+    }
+
+    /// Continues after the connection's last role.
+    pub(super) fn remember(&mut self, known: KnownProcess) {
+        let KnownProcess { progress, knowledge, presence, feeds } = known;
+        self.knowledge.take_guilds_of(knowledge);
+        self.progress = progress;
+        if let Some(presence) = presence {
+            self.presence = presence.unshown();
+        }
+        for ((bot_shard, shards, shard), feed) in feeds {
+            if (bot_shard, shards) == (self.claim.process.bot_shard, self.shards) {
+                self.subscriptions.continue_after(shard, feed);
+            }
+        }
+    }
+
+    pub(super) fn into_memory(self) -> ProcessMemory {
+        let (bot_shard, shards) = (self.claim.process.bot_shard, self.shards);
+        match self.life.left_claim_in() {
+            Some(Phase::Listing { .. }) => ProcessMemory::Empty,
+            Some(_) => ProcessMemory::Known(Box::new(KnownProcess {
+                progress: self.progress,
+                knowledge: self.knowledge,
+                presence: Some(self.presence),
+                feeds: (self.subscriptions.into_feeds())
+                    .map(|(shard, feed)| ((bot_shard, shards, shard), feed))
+                    .collect(),
+            })),
+            None => ProcessMemory::Unknown,
+        }
+    }
+}
