@@ -3,15 +3,20 @@
 import ipaddress
 import re
 from collections.abc import Iterator
+from itertools import product
 
 from .manifests import Manifests, labels_of, title
-from .network import policies_of
+from .network import connects, policies_of
 from .rules import HTTP_PORT, QUIC_PORT, rule, rule_of_any_pod
 
 # The volumes of the restricted Pod Security Standard.
 VOLUMES = {"configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret"}
 
 SECRET_NAME = re.compile(r"TOKEN|SECRET|PASSWORD|KEY$", re.IGNORECASE)
+
+# The addresses of NodeLocal DNSCache in Kubernetes' manual and in Kubespray. They are only compared with the policies.
+LOCAL_DNS = ["169.254.20.10", "169.254.25.10"]
+DNS_PORT = 53
 
 
 @rule_of_any_pod
@@ -123,6 +128,19 @@ def opening_is_named(m: Manifests, policy: dict, opening: dict, peers: list) -> 
         block = peer.get("ipBlock", {})
         if block and ipaddress.ip_network(block["cidr"]).prefixlen == 0 and not block.get("except"):
             yield f"{title(policy)} opens {sorted(ports)} to private networks too"
+
+
+@rule
+def local_dns_is_open(m: Manifests) -> Iterator[str]:
+    """Without DNS no cluster forms. Other link-local ports stay closed, because clouds serve credentials there."""
+    # A range that is open begins at a port that a policy names.
+    openings = [it for policy in m.of("NetworkPolicy") for it in policy["spec"].get("egress", [])]
+    ports = {DNS_PORT, *(it["port"] for opening in openings for it in opening.get("ports", []))}
+    for workload in (m.workload, *m.of("Deployment")):
+        for address, port, protocol in product(LOCAL_DNS, sorted(ports), ("UDP", "TCP")):
+            is_open = connects(m, labels_of(workload), address, port, protocol)
+            if is_open != (port == DNS_PORT):
+                yield f"{title(workload)} {'can' if is_open else 'cannot'} reach {protocol} port {port} of {address}"
 
 
 @rule

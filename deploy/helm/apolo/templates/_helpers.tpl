@@ -93,7 +93,7 @@ securityContext:
 - to:
     - namespaceSelector:
         matchLabels: { kubernetes.io/metadata.name: kube-system }
-    - ipBlock: { cidr: 169.254.20.10/32 }
+    - ipBlock: { cidr: 169.254.0.0/16 }
   ports:
     - { port: 53, protocol: UDP }
     - { port: 53, protocol: TCP }

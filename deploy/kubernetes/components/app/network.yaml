@@ -18,8 +18,8 @@ spec:
     - to:
         - namespaceSelector:
             matchLabels: { kubernetes.io/metadata.name: kube-system }
-        # NodeLocal DNSCache, where there is one.
-        - ipBlock: { cidr: 169.254.20.10/32 }
+        # A DNS cache on the pod's own machine. Each installer chooses another link-local address for it.
+        - ipBlock: { cidr: 169.254.0.0/16 }
       ports:
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }
