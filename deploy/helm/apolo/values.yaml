@@ -1,4 +1,5 @@
 # With these defaults, the chart creates the objects of deploy/kubernetes/base, whose comments explain them.
+# Put Discord ids in quotes. The chart refuses a number that Helm has rounded.
 
 # All objects' names begin with this: apolo-bot, apolo-bot-gateway, apolo-config, apolo-app and so on.
 name: apolo

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from . import chart, commands, compose, kustomize, pages, rules, rules_bot, rules_pods, schemas, tools
+from . import chart, chart_numbers, commands, compose, kustomize, pages, rules, rules_bot, rules_pods, schemas, tools
 from .manifests import Manifests, title
 
 # The base is no overlay, but what others begin from.
@@ -65,6 +65,7 @@ def checks(here: Path, found: dict[str, str], binary: str | None) -> Iterator[tu
     yield "components/voice: for a sidecar", rules_bot.voice_ports_closed(Manifests(everything))
     yield "components/voice: for a Deployment", rules_bot.voice_ports_closed(Manifests(with_app))
     yield from chart.checks(here, found, held)
+    yield from chart_numbers.checks(found["helm"], here.parent / "helm" / "apolo")
     root = here.parent.parent
     yield from compose.checks(root / "deploy/compose")
     yield from pages.checks(root)

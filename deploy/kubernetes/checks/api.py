@@ -1,6 +1,7 @@
-"""A Kubernetes API on loopback that knows one StatefulSet: enough for helm's `lookup`."""
+"""A Kubernetes API on loopback that knows one object: enough for helm's `lookup` and `--reuse-values`."""
 
 import json
+import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -8,22 +9,25 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from .manifests import Object
 
-# The kinds that the chart makes as it is, and with an autoscaler.
+# The kinds that the chart makes in the checks that ask a server.
 KINDS = {
     "v1": ["ConfigMap", "Service", "ServiceAccount"],
-    "apps/v1": ["StatefulSet"],
+    "apps/v1": ["Deployment", "StatefulSet"],
     "autoscaling/v2": ["HorizontalPodAutoscaler"],
-    "networking.k8s.io/v1": ["NetworkPolicy"],
+    "networking.k8s.io/v1": ["Ingress", "NetworkPolicy"],
+    "monitoring.coreos.com/v1": ["PodMonitor"],
     "policy/v1": ["PodDisruptionBudget"],
 }
 
 
 @contextmanager
-def serving(found: Object) -> Iterator[str]:
-    """The address of an API that has this StatefulSet. It ends with the block."""
+def serving(found: Object | None = None) -> Iterator[list[str]]:
+    """helm's options for a dry run against an API that has this object. The API ends with the block."""
     answers = discovery()
-    namespace, name = found["metadata"]["namespace"], found["metadata"]["name"]
-    answers[f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"] = found
+    if found:
+        collection = f"{path_of(found['apiVersion'])}/namespaces/default/{resource(found['kind'])['name']}"
+        answers[collection] = {"apiVersion": found["apiVersion"], "kind": f"{found['kind']}List", "items": [found]}
+        answers[f"{collection}/{found['metadata']['name']}"] = found
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -40,9 +44,10 @@ def serving(found: Object) -> Iterator[str]:
             """Requests are not for the output."""
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
     try:
-        yield f"http://127.0.0.1:{server.server_port}"
+        target = [f"--kube-apiserver=http://127.0.0.1:{server.server_port}", f"--kubeconfig={os.devnull}"]
+        yield [*target, "--namespace=default", "--dry-run=server", "--disable-openapi-validation"]
     finally:
         server.shutdown()
         server.server_close()
@@ -62,12 +67,15 @@ def discovery() -> dict[str, Object]:
             served = {"groupVersion": api, "version": version}
             groups.append({"name": group, "versions": [served], "preferredVersion": served})
         resources = [resource(kind) for kind in kinds]
-        path = f"/apis/{api}" if group else f"/api/{api}"
-        answers[path] = {"kind": "APIResourceList", "groupVersion": api, "resources": resources}
+        answers[path_of(api)] = {"kind": "APIResourceList", "groupVersion": api, "resources": resources}
     return answers
+
+
+def path_of(api: str) -> str:
+    return f"/apis/{api}" if "/" in api else f"/api/{api}"
 
 
 def resource(kind: str) -> Object:
     singular = kind.lower()
-    plural = singular[:-1] + "ies" if singular.endswith("y") else singular + "s"
+    plural = {"networkpolicy": "networkpolicies", "ingress": "ingresses"}.get(singular, singular + "s")
     return {"name": plural, "singularName": singular, "namespaced": True, "kind": kind, "verbs": ["get"]}

@@ -1,6 +1,5 @@
 """The chart: rendered by helm, held against the same schemas and rules, and the same as the overlays."""
 
-import os
 import re
 import shutil
 import tempfile
@@ -53,6 +52,8 @@ REFUSED = {
     "a probe that a spare never passes": ([*APP, *SPARES, *PROBE], "app.readinessProbe"),
     "secrets of nothing": (["--set", "secrets.create=true"], "secrets.discordToken"),
     "the image's latest": (["--set", "image.tag=latest"], "/image/tag"),
+    "a size without its unit": (["--set", "storage.size=4"], "/storage/size"),
+    "a tag that may have lost a zero": (["--set-json", "image.tag=1.10"], "/image/tag"),
     "fewer than three by itself": (["--set", "autoscaling.minReplicas=1"], "/autoscaling/minReplicas"),
 }
 
@@ -132,9 +133,8 @@ def other_replicas(render: Callable[..., str], wanted: int) -> Iterator[str]:
     """Without `replicas` Kubernetes makes one pod of any number, and the quorum is gone."""
     metadata = {"name": "apolo-bot", "namespace": "default", "annotations": {"apolo/replicas": "3"}}
     found = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": {"replicas": 5}}
-    with api.serving(found) as address:
-        server = ["--dry-run=server", "--kube-apiserver", address, "--kubeconfig", os.devnull, "--namespace", "default"]
-        rendered = Manifests(render("--is-upgrade", "--disable-openapi-validation", *server))
+    with api.serving(found) as server:
+        rendered = Manifests(render("--is-upgrade", *server))
     if rendered.spec.get("replicas") != wanted:
         yield f"replicas is {rendered.spec.get('replicas')}, and should be {wanted}"
 

@@ -22,7 +22,7 @@ app: {{ include "apolo.app" . }}
 
 {{- define "apolo.release" -}}
 app.kubernetes.io/name: apolo
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}

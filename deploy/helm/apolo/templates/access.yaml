@@ -24,5 +24,5 @@ metadata:
   labels: {{- include "apolo.labels" . | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "apolo.bot" . }} }
 subjects:
-  - { kind: ServiceAccount, name: {{ include "apolo.bot" . }}, namespace: {{ .Release.Namespace }} }
+  - { kind: ServiceAccount, name: {{ include "apolo.bot" . }}, namespace: {{ .Release.Namespace | quote }} }
 {{- end }}

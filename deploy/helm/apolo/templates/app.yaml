@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- if (.Values.app).enabled }}
 {{- $gateway := printf "%s-gateway" (include "apolo.bot" .) }}
 apiVersion: apps/v1
@@ -28,7 +29,7 @@ spec:
       enableServiceLinks: false
       shareProcessNamespace: true
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -82,11 +83,11 @@ spec:
             - { name: DISCORD_GATEWAY_URL, value: "ws://{{ $gateway }}:7420" }
             {{- end }}
             - name: DISCORD_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord | quote }}, key: token } }
             {{- if include "apolo.websocketApi" . }}
             - { name: APOLO_BOT_URL, value: "ws://{{ $gateway }}:3001/bot/v1" }
             - name: APOLO_BOT_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.tokens }}, key: bot-token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.tokens | quote }}, key: bot-token } }
             {{- end }}
             {{- with .Values.app.env }}
             {{- toYaml . | nindent 12 }}

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- if .Values.autoscaling.enabled }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- include "apolo.check" . }}
 apiVersion: v1
 kind: ConfigMap

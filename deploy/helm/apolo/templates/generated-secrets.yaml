@@ -5,7 +5,7 @@ These are hooks, so that no upgrade, rollback or uninstall replaces or deletes t
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ . }}
+  name: {{ . | quote }}
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- if .Values.ingress.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -8,10 +9,10 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  ingressClassName: {{ .Values.ingress.className }}
+  ingressClassName: {{ .Values.ingress.className | quote }}
   tls:
     - hosts: [{{ .Values.ingress.host }}]
-      secretName: {{ .Values.ingress.tlsSecret }}
+      secretName: {{ .Values.ingress.tlsSecret | quote }}
   rules:
     - host: {{ .Values.ingress.host }}
       http:

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- if .Values.monitoring.podMonitor }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

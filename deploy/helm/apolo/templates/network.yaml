@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -33,7 +34,7 @@ spec:
     {{- if .Values.ingress.enabled }}
     - from:
         - namespaceSelector:
-            matchLabels: { kubernetes.io/metadata.name: {{ .Values.ingress.controllerNamespace }} }
+            matchLabels: { kubernetes.io/metadata.name: {{ .Values.ingress.controllerNamespace | quote }} }
       ports:
         - { port: {{ include "apolo.httpPort" $ }}, protocol: TCP }
     {{- end }}

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ .discord }}
+  name: {{ .discord | quote }}
   labels: {{- include "apolo.labels" $ | nindent 4 }}
 stringData:
   token: {{ required "secrets.create needs secrets.discordToken" .discordToken | trim | quote }}
@@ -11,7 +11,7 @@ stringData:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ .authority }}
+  name: {{ .authority | quote }}
   labels: {{- include "apolo.labels" $ | nindent 4 }}
 stringData:
   ca.crt: {{ required "secrets.create needs secrets.caCrt, which `apolo ca create` makes" .caCrt | quote }}
@@ -20,7 +20,7 @@ stringData:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ .tokens }}
+  name: {{ .tokens | quote }}
   labels: {{- include "apolo.labels" $ | nindent 4 }}
 stringData:
   api-token: {{ required "secrets.create needs secrets.apiToken" .apiToken | quote }}

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- $hosted := .Values.hosted | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -39,7 +40,7 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ if $hosted.image }}90{{ else }}60{{ end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -89,9 +90,9 @@ spec:
           env:
             - { name: APOLO_BOT_URL, value: "ws://127.0.0.1:3001/bot/v1" }
             - name: APOLO_BOT_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.tokens }}, key: bot-token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.tokens | quote }}, key: bot-token } }
             - name: DISCORD_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord | quote }}, key: token } }
             {{- with .Values.bot.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -122,7 +123,7 @@ spec:
             - name: APOLO_BOT_RELEASE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller-revision-hash']" } }
             - name: DISCORD_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord | quote }}, key: token } }
             - { name: PYTHONUNBUFFERED, value: "1" }
             {{- else }}
             - name: SHARD_ID
@@ -189,16 +190,16 @@ spec:
         - { name: bot-tmp, emptyDir: {} }
         {{- end }}
         - name: ca
-          secret: { secretName: {{ .Values.secrets.authority }}, defaultMode: 0440 }
+          secret: { secretName: {{ .Values.secrets.authority | quote }}, defaultMode: 0440 }
         - name: secrets
           projected:
             defaultMode: 0440
             sources:
               - secret:
-                  name: {{ .Values.secrets.discord }}
+                  name: {{ .Values.secrets.discord | quote }}
                   items: [{ key: token, path: discord-token }]
               - secret:
-                  name: {{ .Values.secrets.tokens }}
+                  name: {{ .Values.secrets.tokens | quote }}
                   items: [{ key: api-token, path: api-token }, { key: bot-token, path: bot-token }]
         {{- if .Values.bot.enabled }}
         - { name: bot-tmp, emptyDir: {} }
@@ -209,7 +210,7 @@ spec:
       spec:
         accessModes: [{{ .Values.storage.accessMode }}]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ . | quote }}
         {{- end }}
         resources:
-          requests: { storage: {{ .Values.storage.size }} }
+          requests: { storage: {{ .Values.storage.size | quote }} }

@@ -1,3 +1,4 @@
+{{- include "apolo.numbers" . -}}
 {{- with (.Values.hosted).webPort }}
 apiVersion: v1
 kind: Service
@@ -25,7 +26,7 @@ spec:
         - podSelector:
             matchLabels: { apolo-web-client: "true" }
         - namespaceSelector:
-            matchLabels: { kubernetes.io/metadata.name: {{ $.Values.ingress.controllerNamespace }} }
+            matchLabels: { kubernetes.io/metadata.name: {{ $.Values.ingress.controllerNamespace | quote }} }
         {{- with $.Values.networkPolicy.webClients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
