@@ -1,5 +1,6 @@
 // A bot that counts messages. When it is told to end, it posts a notice and saves the count. The file `version` can
-// make it `careless`, without a signal handler, or one that `throws` once it is ready.
+// make it `careless`, without a signal handler, one that `throws` once it is ready, or `incomplete`: then it lacks a
+// module, and only logs that.
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -35,4 +36,5 @@ for (const signal of version === "careless" ? [] : ["SIGINT", "SIGTERM"]) {
     process.exit(0);
   });
 }
+if (version === "incomplete") client.on("error", console.error).once(Events.ClientReady, () => import(`./${version}.mjs`));
 await client.login();

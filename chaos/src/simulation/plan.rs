@@ -66,6 +66,9 @@ const REFUSING_SHARE: f64 = 0.3;
 /// The part of the runs with faults in which the number of shards changes.
 const RESHARDING_SHARE: f64 = 0.25;
 
+/// The part of the runs with faults and a supervised bot in which that holds a file, and is deployed.
+const HELD_FILE_SHARE: f64 = 0.4;
+
 /// The part of the runs with processes in which these read many guilds slowly.
 const SLOW_READER_SHARE: f64 = 0.25;
 
@@ -217,6 +220,14 @@ impl Plan {
         };
         if !plan.misses_no_broadcast && random.random_bool(RESHARDING_SHARE) {
             plan.add_resharding(random);
+        }
+        if matches!(bot, BotKind::Supervised(_))
+            && !plan.misses_no_broadcast
+            && random.random_bool(HELD_FILE_SHARE)
+        {
+            plan.habits.holds_file = true;
+            plan.faults.retain(|it| *it != Fault::Deploy);
+            plan.faults.push(Fault::Deploy);
         }
         plan
     }

@@ -8,10 +8,11 @@ use tokio::{
 };
 
 use super::{
-    BotState, PortReader, Signal, Supervisor,
+    BotState, ProcessReport, Signal, Supervisor,
     handle::DeployRequest,
     life::EndsInARow,
-    process::{ProcessEnd, StartedProcess},
+    overlap::{Conflict, Overlap, REPORTS_EVERY, Reports, new_code_error},
+    process::{FINISHES_FOR, ProcessEnd, StartedProcess},
     readiness::ProcessClaims,
     restart::Supervision,
 };
@@ -26,15 +27,15 @@ const READY_WITHIN: Duration = Duration::from_mins(15);
 /// timers run meanwhile, so this is short.
 const TRIAL: Duration = Duration::from_secs(5);
 
+/// How often a trial may begin. Forks of one file may displace each other for ever.
+const TRIALS_MAX: usize = 4;
+
 /// How long a failed deploy waits for the old process to identify again. Without the scripts, the next deploy would take
 /// that IDENTIFY for its new process.
 const RETURNS_WITHIN: Duration = Duration::from_secs(30);
 
 /// A process that crashes may close its connection first, and its exit status says more.
 const EXITS_WITHIN: Duration = Duration::from_millis(250);
-
-/// How often a deploy looks for a port that is in use.
-const PORTS_EVERY: Duration = Duration::from_millis(250);
 
 /// Linux picks the ports from this one on for a process that asks for any.
 const RANDOM_PORTS_FROM: u16 = 32_768;
@@ -54,8 +55,8 @@ pub(crate) enum DeployError {
     Disconnected,
     #[error("the new process has disconnected before it got ready")]
     NeverReady,
-    #[error("the new process has found a port in use")]
-    PortInUse,
+    #[error("a ready listener of the new process has failed with {0}")]
+    BrokenListener(String),
     #[error("{0}; it has found a port in use, so it may need `--deploy stop-first`")]
     BesideOld(Box<Self>),
     #[error("a newer deploy has replaced it")]
@@ -63,9 +64,6 @@ pub(crate) enum DeployError {
     #[error("the bot was stopped")]
     Stopped,
 }
-
-/// The ports of a deploy's old and new process.
-struct PortConflict(Option<(PortReader, PortReader)>);
 
 /// The deploys that wait for their turn.
 #[derive(Debug)]
@@ -98,19 +96,25 @@ impl Supervision {
     pub(super) async fn deploy(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
         info!("deploying a new process of the bot");
         self.has_run = true;
-        if let Some(node) = &self.supervisor.node {
-            node.allow_takeovers().await;
-        }
+        self.allow_takeovers().await;
+        let old_reports = Reports::of(self.running.as_ref());
         let old = self.running.as_ref().map(|it| it.tree.process.id());
         let mut ports =
             if old.is_some() { self.supervisor.listening_ports(old).await } else { Vec::new() };
         let can_go_on = self.running.as_ref().is_some_and(|it| !it.life.is_hung());
-        let deployed = match self.supervisor.rules.order {
+        let mut deployed = match self.supervisor.rules.order {
             DeployOrder::Auto | DeployOrder::StartFirst if can_go_on => {
-                self.start_first(later).await
+                Box::pin(self.start_first(&old_reports, later)).await
             }
             _ => self.stop_first(later).await,
         };
+        let new_reports = Reports::of(self.running.as_ref());
+        if deployed.is_ok()
+            && let Some(error) =
+                new_code_error(&old_reports.read().await, &new_reports.read().await)
+        {
+            deployed = Err(none_goes_on(DeployError::BrokenListener(error)));
+        }
         if deployed.is_ok() {
             self.ends = EndsInARow::default();
             info!("the deploy is done");
@@ -137,11 +141,7 @@ impl Supervision {
     ) -> Result<(), DeployError> {
         let new = self.running.as_mut().ok_or(DeployError::NeverReady)?;
         new.life.rule = self.supervisor.rules.trial;
-        let trial = async {
-            reach(new, later, ProcessClaims::is_ready).await?;
-            pass_trial(new).await
-        };
-        if let Err(reason) = trial.await {
+        if let Err(reason) = try_process(new, later, ProcessClaims::is_ready).await {
             new.discard(matches!(reason, DeployError::Replaced)).await;
             return Err(failed("the bot keeps its old release", reason));
         }
@@ -151,39 +151,47 @@ impl Supervision {
         Ok(())
     }
 
-    async fn start_first(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
-        // 1. Start the new process, and wait until it has taken over.
-        let new = self.start_process().map_err(DeployError::NotStarted).map_err(old_goes_on)?;
+    async fn start_first(
+        &mut self,
+        old: &Reports,
+        later: &mut DeployRequests,
+    ) -> Result<(), DeployError> {
+        let is_auto = self.supervisor.rules.order == DeployOrder::Auto;
+        let before = old.read().await;
+        if let Some(conflict) = Conflict::foreseen(&before, self.taken_port).filter(|_| is_auto) {
+            self.check_start(before, later).await.map_err(old_goes_on)?;
+            return self.repeat_as_stop_first(conflict, later).await;
+        }
+        // 1. Start the new process, and keep the old one until the new one has passed its trial.
+        let new = self.start_process(&[]).map_err(DeployError::NotStarted).map_err(old_goes_on)?;
+        let overlap = Overlap { old, new: Reports::of(Some(&new)), avoids_conflicts: is_auto };
         let new = self.other.insert(new);
         new.life.rule = self.supervisor.rules.trial;
-        let old =
-            self.running.as_ref().filter(|_| self.supervisor.rules.order == DeployOrder::Auto);
-        let conflict =
-            PortConflict(old.and_then(|it| it.tree.process.ports()).zip(new.tree.process.ports()));
-        let trial = async {
-            reach(new, later, |it| it.is_ready() || it.is_spare()).await?;
-            if new.claims.is_spare() {
-                return Ok(true);
-            }
-            // 2. Keep the old one until the new one has passed its trial.
-            pass_trial(new).await.map(|()| false)
-        };
-        let tried: Result<bool, DeployError> = tokio::select! {
-            tried = trial => tried,
-            () = conflict.arises() => Err(DeployError::PortInUse),
+        let tried = tokio::select! {
+            tried = try_process(new, later, |it| it.is_ready() || it.is_spare()) => tried,
+            () = overlap.until_obstacle() => Ok(()),
         };
         new.life.rule = self.supervisor.rules.hangs;
-        if let Some(port) = conflict.port().await.filter(|_| later.next.is_none()) {
-            return self.repeat_as_stop_first(port, later).await;
+        let has_passed = new.has_passed;
+        let (conflict, code_error) = overlap.obstacles().await;
+        let tried = code_error.map_or(tried, |it| Err(DeployError::BrokenListener(it)));
+        // 2. If the two can't run side by side, or the new one has failed, give the events back to the old one.
+        if matches!(conflict, Some(Conflict::File(_))) {
+            // On SIGTERM, it could save stale data.
+            new.tree.process.signal(Signal::KILL);
         }
-        if matches!(tried, Ok(true)) {
-            return self.make_way_for_spare(later).await;
+        // A port can explain a failure.
+        let explains = |it: &Conflict| matches!(it, Conflict::Port(_)) && later.next.is_none();
+        if let Some(conflict) = conflict.filter(|it| tried.is_ok() || explains(it)) {
+            self.fall_back(matches!(conflict, Conflict::Port(_))).await;
+            // The events that it was lent count as handled already. It gets new ones meanwhile.
+            sleep(FINISHES_FOR).await;
+            return self.repeat_as_stop_first(conflict, later).await;
         }
         if let Err(reason) = tried {
-            let works = matches!(reason, DeployError::Replaced);
-            let ports = self.other.as_ref().and_then(|it| it.tree.process.ports());
-            let refused = spawn_blocking(move || ports?().refused.pop()).await.ok().flatten();
-            let reason = old_goes_on(if later.next.is_some() || refused.is_none() {
+            let works = matches!(reason, DeployError::Replaced | DeployError::BrokenListener(_));
+            let has_all_ports = overlap.new.read().await.refused.is_empty();
+            let reason = old_goes_on(if later.next.is_some() || has_all_ports {
                 reason
             } else {
                 DeployError::BesideOld(Box::new(reason))
@@ -192,32 +200,73 @@ impl Supervision {
             return Err(reason);
         }
         // 3. Stop the old one, which gets no events any more.
-        info!("the new process of the bot takes over, and the old one is stopped");
-        std::mem::swap(&mut self.running, &mut self.other);
-        if let Some(old) = &mut self.other {
-            old.end(Signal::TERM).await;
+        if has_passed {
+            info!("the new process of the bot takes over, and the old one is stopped");
+            std::mem::swap(&mut self.running, &mut self.other);
+            if let Some(old) = &mut self.other {
+                old.end(Signal::TERM).await;
+            }
+            self.other = None;
+        } else {
+            self.make_way_for_spare(later).await?;
         }
-        self.other = None;
-        // The new process may have needed the port only while the old one was ending.
-        match conflict.port().await {
-            Some(port) => self.repeat_as_stop_first(port, later).await,
-            None => Ok(()),
+        match overlap.obstacles().await.0 {
+            // The new process may have needed the port only while the old one was ending.
+            Some(port @ Conflict::Port(_)) => return self.repeat_as_stop_first(port, later).await,
+            Some(Conflict::File(file)) => warn!(
+                file,
+                "the old process has saved a file after the new one has started, so changes may be lost; use `--deploy stop-first`"
+            ),
+            None => {}
         }
+        Ok(())
+    }
+
+    /// Lets the new code run until it logs in, or needs a file or a port of the old process. So code that can't start
+    /// stops nothing. The process gets no events, and no signal on which it could save stale data.
+    async fn check_start(
+        &mut self,
+        old: ProcessReport,
+        later: &mut DeployRequests,
+    ) -> Result<(), DeployError> {
+        let mut reserved = old.held_files;
+        reserved.extend(old.bound.iter().map(u16::to_string));
+        // It is no field, so that a stop kills it too.
+        let mut new = self.start_process(&reserved).map_err(DeployError::NotStarted)?;
+        (new.bar, new.life.rule) = (new.claims.bar(), self.supervisor.rules.trial);
+        let (reports, has_logged_in) = (Reports::of(Some(&new)), new.claims.watch_login());
+        let has_started = async {
+            while !has_logged_in() && !reports.read().await.has_halted {
+                sleep(REPORTS_EVERY).await;
+            }
+        };
+        let checked = tokio::select! {
+            biased;
+            failed = reach(&mut new, later, |_| false) => failed,
+            () = has_started => Ok(()),
+        };
+        new.tree.kill().await;
+        checked
     }
 
     async fn repeat_as_stop_first(
         &mut self,
-        port: u16,
+        conflict: Conflict,
         later: &mut DeployRequests,
     ) -> Result<(), DeployError> {
-        warn!(
-            port,
-            "the new process needs a port that the old one holds, so the deploy is repeated as stop-first"
-        );
-        self.supervisor.findings.send_modify(|it| it.taken_port = Some(port));
-        self.stop_all(Signal::TERM).await;
-        (self.running, self.other) = (None, None);
+        warn!("the old process {conflict}, so the deploy is repeated as stop-first");
+        if let Conflict::Port(port) = conflict {
+            self.taken_port = Some(port);
+            self.supervisor.findings.send_modify(|it| it.taken_port = Some(port));
+        }
+        self.allow_takeovers().await;
         self.stop_first(later).await
+    }
+
+    async fn allow_takeovers(&self) {
+        if let Some(node) = &self.supervisor.node {
+            node.allow_takeovers().await;
+        }
     }
 
     /// Ends the new process, and waits until the old one has its bot shards back.
@@ -257,12 +306,13 @@ impl Supervision {
     async fn try_only_process(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
         let Some(new) = &mut self.running else { return Ok(()) };
         // A bot on the WebSocket API never has a claim.
-        reach(new, later, |it| it.is_ready() || !it.uses_gateway()).await.map_err(none_goes_on)?;
+        let goal = |it: &ProcessClaims| it.is_ready() || !it.uses_gateway();
+        reach(new, later, goal).await.map_err(none_goes_on)?;
         if new.claims.is_ready() {
             self.state
                 .send_replace(BotState::Ready { pid: new.tree.process.id(), has_passed: false });
         }
-        pass_trial(new).await.map_err(none_goes_on)
+        try_process(new, later, goal).await.map_err(none_goes_on)
     }
 }
 
@@ -281,20 +331,26 @@ impl Supervisor {
     }
 }
 
-impl PortConflict {
-    /// A port that the old process has bound, and that the new one has found in use.
-    async fn port(&self) -> Option<u16> {
-        let (old, new) = self.0.clone()?;
-        let find = move || new().refused.into_iter().find(|port| old().bound.contains(port));
-        spawn_blocking(find).await.ok()?
-    }
-
-    /// Waits until there is such a port.
-    async fn arises(&self) {
-        while self.port().await.is_none() {
-            sleep(PORTS_EVERY).await;
+/// Waits until a new process has come this far, and has passed its trial unless it is a spare.
+async fn try_process(
+    new: &mut StartedProcess,
+    later: &mut DeployRequests,
+    goal: fn(&ProcessClaims) -> bool,
+) -> Result<(), DeployError> {
+    for _ in 0..TRIALS_MAX {
+        reach(new, later, goal).await?;
+        if new.claims.is_spare() && !new.claims.is_ready() {
+            return Ok(());
+        }
+        let tried = new.claims.connected();
+        match pass_trial(new).await {
+            Err(DeployError::Disconnected) if new.claims.has_replaced(&tried) => {
+                info!("another client of the new process takes over, so its trial begins anew");
+            }
+            result => return result,
         }
     }
+    Err(DeployError::Disconnected)
 }
 
 /// Waits until a new process has come this far, or a later deploy replaces it.
@@ -305,12 +361,12 @@ async fn reach(
 ) -> Result<(), DeployError> {
     let reached = async {
         while !goal(&new.claims) {
-            let before = new.claims.connections();
-            new.until(|it| goal(it) || it.connections() != before)
+            let before = new.claims.connected();
+            new.until(|it| goal(it) || it.connections() != before.len())
                 .await
                 .map_err(DeployError::Ended)?;
             // A manager would start its child again and again.
-            if new.claims.connections() < before {
+            if new.claims.connections() < before.len() && !new.claims.has_replaced(&before) {
                 let end =
                     timeout(EXITS_WITHIN, new.until(|_| false)).await.ok().and_then(Result::err);
                 return Err(end.map_or(DeployError::NeverReady, DeployError::Ended));
@@ -327,7 +383,7 @@ async fn reach(
 
 /// A wrapper or a sharding manager may outlive the process that has crashed, so the connection counts too.
 pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployError> {
-    let was_ready = new.claims.is_ready();
+    let (was_ready, reports) = (new.claims.is_ready(), Reports::of(Some(&*new)));
     let is_gone = |it: &ProcessClaims| was_ready && !it.is_ready();
     if let Ok(ended) = timeout(TRIAL, new.until(is_gone)).await {
         return Err(ended.map_or_else(DeployError::EndedOnTrial, |()| DeployError::Disconnected));
@@ -338,6 +394,10 @@ pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployErr
         |it: &_| has_answered() || is_gone(it) || is_planted(PlantedFault::UnansweredTrial);
     let over = timeout(READY_WITHIN, new.until(is_over)).await;
     over.map_err(|_| DeployError::Late)?.map_err(DeployError::EndedOnTrial)?;
+    let ProcessReport { code_error, other_error, .. } = reports.read().await;
+    if let Some(error) = code_error.or(other_error) {
+        warn!(error, "a ready listener of the bot has failed; the bot's own output may say why");
+    }
     new.has_passed = was_ready && new.claims.is_ready();
     if is_gone(&new.claims) { Err(DeployError::Disconnected) } else { Ok(()) }
 }
@@ -354,23 +414,4 @@ fn failed(outcome: &str, reason: DeployError) -> DeployError {
     error!("the deploy has failed, and {outcome}: {reason}");
     metrics::counter!("apolo_bot_deploy_failures_total").increment(1);
     reason
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::{super::ProcessPorts, *};
-
-    fn ports(bound: u16, refused: [u16; 2]) -> PortReader {
-        Arc::new(move || ProcessPorts { bound: vec![bound], refused: refused.to_vec() })
-    }
-
-    #[tokio::test]
-    async fn only_a_port_of_the_old_process_is_a_conflict() {
-        let conflict = |new| PortConflict(Some((ports(80, [81, 83]), new)));
-
-        assert_eq!(conflict(ports(80, [81, 82])).port().await, None);
-        assert_eq!(conflict(ports(84, [81, 80])).port().await, Some(80));
-    }
 }

@@ -47,6 +47,10 @@ pub struct ProcessStart<'a> {
     pub id: StartId,
     /// Set under `--bot-shards`.
     pub shard: Option<BotShard>,
+    /// In a deploy, the old process, which still runs.
+    pub beside: Option<u32>,
+    /// The paths and ports of that process at which this one has to halt.
+    pub reserved: &'a [String],
     pub(crate) node: Option<&'a OwnBotLink>,
 }
 
@@ -71,20 +75,28 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
         false
     }
 
-    /// `None` if they report no ports.
-    fn ports(&self) -> Option<PortReader> {
+    /// `None` if they report nothing.
+    fn reports(&self) -> Option<ReportReader> {
         None
     }
 }
 
-/// Reads which ports a process has reported, also after its end. It may block.
-pub type PortReader = Arc<dyn Fn() -> ProcessPorts + Send + Sync>;
+/// Reads what a process has reported, also after its end. It may block.
+pub type ReportReader = Arc<dyn Fn() -> ProcessReport + Send + Sync>;
 
-/// The TCP ports that a process has tried to bind.
-#[derive(Debug)]
-pub struct ProcessPorts {
+/// What the scripts have seen of a process.
+#[derive(Debug, Default)]
+pub struct ProcessReport {
+    /// The TCP ports that it has bound, and those that it has found in use.
     pub bound: Vec<u16>,
     pub refused: Vec<u16>,
+    /// The paths of the data files that the bot replaces without reading them again.
+    pub held_files: Vec<String>,
+    /// Whether it has come to one of [`ProcessStart::reserved`].
+    pub has_halted: bool,
+    /// The type of an error in a first ready listener that shows broken code, and that of any other.
+    pub code_error: Option<String>,
+    pub other_error: Option<String>,
 }
 
 /// What some processes use together.

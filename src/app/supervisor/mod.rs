@@ -8,7 +8,8 @@
 //!
 //! `copies` runs the copies that the cluster gives to this node, and has a `handle` for each. Behind it, `restart` starts
 //! the process again after a crash, and `deploy` replaces it. `process` watches one process: `readiness` says how far it
-//! has come, `life` decides whether it works, and `tree` ends it. `meter` measures it.
+//! has come, `life` decides whether it works, and `tree` ends it. `meter` measures it. `overlap` says whether a deploy
+//! may run two processes.
 
 mod copies;
 mod deploy;
@@ -16,6 +17,7 @@ mod handle;
 mod launcher;
 mod life;
 mod meter;
+mod overlap;
 mod process;
 mod readiness;
 mod restart;
@@ -24,7 +26,7 @@ mod tree;
 pub use copies::{CopyPlacement, CopyRunner};
 pub(crate) use handle::{BotEnd, BotState, SupervisedBot};
 pub use launcher::{
-    LaunchedProcess, Launcher, PortReader, ProcessPorts, ProcessStart, ProcessUsage,
+    LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader,
 };
 pub(crate) use launcher::{NOT_FOUND, NOT_RUNNABLE, shell_status};
 pub use rustix::process::Signal;

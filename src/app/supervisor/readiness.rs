@@ -7,6 +7,8 @@ use crate::app::node::{BotStart, ClaimBar, HeldEvents, OwnBotLink};
 use apolo_base::model::{BotShard, NodeId, SessionId};
 use apolo_consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
 
+pub(super) type ShardSession = (BotShard, SessionId);
+
 /// The claims of a process: those at its node that count for its start.
 #[derive(Debug)]
 pub(super) struct ProcessClaims {
@@ -55,6 +57,29 @@ impl ProcessClaims {
     /// How many of its claims have a connection.
     pub(super) fn connections(&self) -> usize {
         self.held(&self.all()).filter(|it| it.status == ClaimStatus::Connected).count()
+    }
+
+    /// The sessions of those claims.
+    pub(super) fn connected(&self) -> Vec<ShardSession> {
+        let claims = self.all();
+        let connected = self.held(&claims).filter(|it| it.status == ClaimStatus::Connected);
+        connected.map(|it| (it.process.bot_shard, it.process.session.clone())).collect()
+    }
+
+    /// Whether it has lost some of these sessions, and only to other connections of its own.
+    pub(super) fn has_replaced(&self, earlier: &[ShardSession]) -> bool {
+        let claims = self.all();
+        let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
+        let taking = own.filter(|it| it.request == ClaimRequest::Takeover);
+        let mut present = self.connected();
+        present.extend(taking.map(|it| (it.process.bot_shard, it.process.session.clone())));
+        are_replaced(earlier, &present)
+    }
+
+    /// Says whether the process has identified, even if it is barred.
+    pub(super) fn watch_login(&self) -> impl Fn() -> bool + use<> {
+        let (node, start) = (self.node.clone(), Arc::clone(&self.start));
+        move || node.as_ref().is_some_and(|it| it.connections.has_identified(&start))
     }
 
     /// Whether it waits for the end of another process.
@@ -130,5 +155,31 @@ impl ProcessClaims {
 
     fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {
         self.node.as_ref().is_some_and(|own| own.id == node) && self.start.has(process)
+    }
+}
+
+fn are_replaced(earlier: &[ShardSession], present: &[ShardSession]) -> bool {
+    let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
+    let has_successor = |lost: &ShardSession| present.iter().any(|it| it.0.excludes(lost.0));
+    lost.peek().is_some() && lost.all(has_successor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session(index: u32, total: u32, id: &str) -> ShardSession {
+        (BotShard::new(index, total).unwrap(), SessionId(id.to_owned()))
+    }
+
+    #[test]
+    fn sessions_are_replaced_if_each_lost_one_has_a_successor() {
+        let earlier = [session(0, 3, "a"), session(1, 3, "b")];
+        let with = |other| are_replaced(&earlier, &[session(0, 3, "a"), other]);
+
+        assert!(with(session(1, 3, "new")));
+        assert!(with(session(0, 1, "of another total")));
+        assert!(!with(session(2, 3, "of the next child")));
+        assert!(!are_replaced(&earlier, &earlier));
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Supervision {
     pub(super) other: Option<StartedProcess>,
     /// The id of the last process that was started.
     pub(super) newest: Option<u32>,
+    /// The last port that a deploy's new process could not share with the old one.
+    pub(super) taken_port: Option<u16>,
     pub(super) ends: EndsInARow,
     /// Whether the command has ever run. After that, a missing file may be part of an update.
     pub(super) has_run: bool,
@@ -57,6 +59,7 @@ impl Supervision {
             options,
             running: None,
             other: None,
+            taken_port: None,
             newest: None,
             ends: EndsInARow::default(),
             has_run: false,
@@ -212,16 +215,18 @@ impl Supervision {
     }
 
     pub(super) fn start_running(&mut self) -> io::Result<&mut StartedProcess> {
-        let process = self.start_process()?;
+        let process = self.start_process(&[])?;
         self.state.send_replace(BotState::Starting { pid: process.tree.process.id() });
         Ok(self.running.insert(process))
     }
 
-    pub(super) fn start_process(&mut self) -> io::Result<StartedProcess> {
+    pub(super) fn start_process(&mut self, reserved: &[String]) -> io::Result<StartedProcess> {
         let (Supervisor { launcher, node, rules, .. }, shard) =
             (&self.supervisor, self.options.shard);
         let claims = ProcessClaims::from_now(node.clone(), shard);
-        let start = ProcessStart { id: claims.start.id, shard, node: node.as_ref() };
+        let beside = self.running.as_ref().map(|it| it.tree.process.id());
+        let start =
+            ProcessStart { id: claims.start.id, shard, beside, reserved, node: node.as_ref() };
         let tree = ProcessTree::new(launcher.start(start)?, rules.stop_signal);
         self.newest = Some(tree.process.id());
         debug!(pid = tree.process.id(), "the bot has been started");
@@ -234,7 +239,7 @@ impl Supervision {
             // It can finish no events.
             if let Some(paused) = &mut self.running {
                 paused.bar = paused.claims.bar();
-                paused.tree.kill_paused().await;
+                paused.tree.kill().await;
             }
             return;
         }

@@ -62,8 +62,8 @@ impl ProcessTree {
         }
     }
 
-    /// Kills paused processes. Their detached children still run, and get time to end.
-    pub(super) async fn kill_paused(&mut self) {
+    /// Kills processes that are paused, or must not clean up. Their detached children get time to end.
+    pub(super) async fn kill(&mut self) {
         if self.signal_detached(Signal::TERM) {
             sleep(TERMINATES_WITHIN).await;
         }

@@ -94,7 +94,7 @@ impl fmt::Display for PathProblem {
         if self.others_reach {
             write!(f, ", so other nodes {remedy}: check its network, firewall and DNS")
         } else {
-            f.write_str(": check discordstatus.com and the network")
+            f.write_str(": check discordstatus.com, the network and HTTPS_PROXY")
         }
     }
 }

@@ -4,6 +4,83 @@ use std::os::unix::fs::symlink;
 
 use super::*;
 
+/// Adds a coin to its file ten times a second, and reads that only at its start.
+const HOLDS_FILE: &str = r#"
+import { readFileSync, renameSync, writeFileSync } from "node:fs";
+let coins = JSON.parse(readFileSync("coins.json"));
+setInterval(() => {
+  writeFileSync(`coins.${process.pid}`, JSON.stringify(++coins));
+  renameSync(`coins.${process.pid}`, "coins.json");
+  console.log(`paid ${coins}`);
+}, 100);
+await import(process.env.BOT);
+"#;
+
+/// Listens on the port in its argument once it has logged in.
+const HOLDS_PORT: &str = r#"
+import { createServer } from "node:net";
+await import(process.env.BOT);
+createServer().on("error", (it) => console.log(`port ${it.code}`)).listen(process.argv[2], () => console.log("port open"));
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("bot.mjs", HOLDS_FILE);
+    bot.write("coins.json", "0");
+    let line = bot.start(&format!("{RUN} node bot.mjs"));
+    bot.pid("ready", 0).await;
+    // The scripts report a file that was read over five seconds ago.
+    bot.says(&format!("paid {}\n", bot.reported("paid").len().max(55) + 2)).await;
+
+    line.signal(Signal::HUP);
+
+    bot.message_reaches(bot.pid("ready", 1).await).await;
+    bot.says("coins.json in memory").await;
+    let paid: Vec<u32> = bot.reported("paid").iter().map(|it| it.parse().unwrap()).collect();
+    assert!(paid.is_sorted_by(|one, next| one < next), "{paid:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn only_the_first_deploy_finds_the_port_of_the_bot_in_use() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("bot.mjs", HOLDS_PORT);
+    let line = bot.start(&format!("{RUN} node bot.mjs {}", free_address().port()));
+    bot.says("port open").await;
+
+    for deploys in 1..=2 {
+        line.signal(Signal::HUP);
+
+        let done = || bot.said().matches("the deploy is done").count();
+        until("the deploy", async || done() == deploys).await;
+    }
+    assert_eq!(bot.reported("port"), ["open", "EADDRINUSE", "open", "open"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ready_listener_that_lacks_a_module_fails_the_deploy() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let line = bot.start(&format!("{RUN} node $BOT"));
+    let good = bot.pid("ready", 0).await;
+    bot.write("version", "incomplete");
+
+    line.signal(Signal::HUP);
+
+    bot.says("the old process goes on: a ready listener of the new process has failed").await;
+    has_ended(bot.pid("ready", 1).await).await;
+    bot.message_reaches(good).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_good_process_outlives_two_versions_that_throw_once_they_are_ready() {
     if !has_discord_js() {

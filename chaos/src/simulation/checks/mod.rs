@@ -21,6 +21,7 @@ pub(crate) enum Condition {
     DurableVotes,
     EqualStates,
     Linearizable,
+    DeploysKeepFiles,
     JobsEndOnce,
     MessagesRunOnce,
     BroadcastsReachAll,
@@ -39,7 +40,7 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 26] = [
+    pub(crate) const ALL: [(&str, Self); 27] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
@@ -51,6 +52,7 @@ impl Condition {
         ("a leader's votes are durable", Self::DurableVotes),
         ("nodes have equal states at equal indexes", Self::EqualStates),
         ("key-value data is linearizable", Self::Linearizable),
+        ("no deploy overwrites a file that was seen held", Self::DeploysKeepFiles),
         ("an accepted job ends, and only once", Self::JobsEndOnce),
         ("a message runs at most once, as its sender is told", Self::MessagesRunOnce),
         ("a broadcast reaches each shard, or says why not", Self::BroadcastsReachAll),

@@ -206,6 +206,7 @@ impl Library {
         });
         got.lock().read_at = Some(now());
         got.lock().events.push(number);
+        self.process.save_file();
         let before = self.last_events.insert(guild, number);
         let is_own = (guild.0 >> 22) % shard[1] == shard[0];
         check(Condition::GuildOrder, is_own && before < Some(number), || {

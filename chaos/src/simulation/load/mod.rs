@@ -3,6 +3,7 @@
 
 mod bot;
 pub(crate) mod fleet;
+mod held_file;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod library;

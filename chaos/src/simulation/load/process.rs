@@ -4,13 +4,14 @@ use std::{
     io, mem, os::unix::process::ExitStatusExt as _, pin::pin, process::ExitStatus, time::Duration,
 };
 
-use apolo::supervisor::{LaunchedProcess, Launcher, ProcessStart, ProcessUsage, Signal};
+use apolo::supervisor::{LaunchedProcess, Launcher, ProcessStart, ProcessUsage, ReportReader, Signal};
 use futures_util::future::BoxFuture;
 use tokio::{
     sync::{Notify, watch},
     time::sleep,
 };
 
+use super::held_file::HeldFile;
 use super::library::{Library, Received};
 use super::second_client::SecondClient;
 use crate::simulation::plan::millis;
@@ -47,6 +48,8 @@ pub(crate) struct Habits {
     pub(crate) handler: Duration,
     /// How many MiB it takes in each second after its last guild.
     pub(crate) leaks: u64,
+    /// Whether it keeps a data file in memory.
+    pub(crate) holds_file: bool,
     /// The time from SIGTERM to its end.
     pub(crate) cleanup: Duration,
     /// Whether it runs in a child, which is started again after a crash.
@@ -60,7 +63,7 @@ pub(crate) struct Process {
     pub(crate) id: usize,
     pub(crate) shard: [u64; 2],
     /// The machine whose node has started it, and the id of that start.
-    pub(super) host: Option<(usize, u64)>,
+    pub(crate) host: Option<(usize, u64)>,
     /// The machine that it connects to. `None` stands for any.
     pub(crate) entry: Shared<Option<usize>>,
     pub(super) habits: Shared<Habits>,
@@ -75,6 +78,7 @@ pub(crate) struct Process {
     crash: Notify,
     blocked_until: watch::Sender<Duration>,
     pub(crate) is_paused: Shared<bool>,
+    pub(crate) file: Shared<HeldFile>,
     exit: watch::Sender<Option<ExitStatus>>,
 }
 
@@ -108,6 +112,7 @@ impl Process {
             crash,
             blocked_until,
             is_paused,
+            file: Shared::default(),
             exit,
         };
         let process: &Self = Box::leak(Box::new(process));
@@ -188,6 +193,7 @@ impl Process {
                 let code = &mut self.world.code.lock()[machine];
                 *self.habits.lock() = mem::replace(code, Habits { is_stuck: false, ..*code });
             }
+            self.read_file();
             tokio::select! {
                 () = self.crash.notified() => {}
                 () = self.while_unblocked(Library::run(self)) => {}
@@ -230,6 +236,7 @@ impl Launcher for MachineLauncher {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
         let shard = start.shard.map_or([0, 1], |it| [it.index, it.total.get()].map(u64::from));
         let process = Process::start(self.0, shard, Some((self.1, start.id.0)), Habits::default());
+        process.note_deploy(start);
         record::tell(&format!("  node{} starts process {}", self.1, process.id));
         Ok(Box::new(process))
     }
@@ -246,6 +253,12 @@ impl LaunchedProcess for &'static Process {
             *self.is_paused.lock() = signal == Signal::STOP;
             return self.blocked_until.send_modify(|_| {});
         }
+        if signal != Signal::KILL && self.is_alive() {
+            self.save_file();
+        } else if self.world.plan.habits.holds_file {
+            // A first report of the file ends a new process that may have events.
+            self.kill();
+        }
         if signal == Signal::KILL || cleanup.is_zero() {
             return self.end(signal);
         }
@@ -253,6 +266,10 @@ impl LaunchedProcess for &'static Process {
             process.while_unblocked(sleep(cleanup)).await;
             process.end(signal);
         });
+    }
+
+    fn reports(&self) -> Option<ReportReader> {
+        Process::file_reports(self)
     }
 
     fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>> {

@@ -72,6 +72,53 @@ scenarios!(
         run.loses_nothing(1);
     }
 
+    fn a_bot_that_holds_a_file_stops_only_for_code_that_can_start(stage: &mut Stage) {
+        stage.habits.holds_file = true;
+        let (run, old, at) = stage.hosts(1, "");
+        run.within(20, "the file is reported", |_| old.file.lock().is_reported);
+        run.edit([at], |it| it.is_broken = true);
+        run.deploy();
+        assert!(run.deployed(5).is_err() && old.is_alive());
+        run.edit([at], |it| it.is_broken = false);
+
+        let checked = run.deploy();
+
+        assert_eq!((run.deployed(15), checked.count("READY")), (Ok(()), 0));
+        assert_eq!(run.only_process(2).id, checked.id + 1);
+        assert_eq!(logged("holds /bot/coins.json in memory"), 1);
+        run.loses_nothing(2);
+    }
+
+    fn a_file_that_is_first_reported_during_a_deploy_lets_the_old_process_end_first(
+        stage: &mut Stage,
+    ) {
+        stage.habits.holds_file = true;
+        let (run, old, at) = stage.hosts(1, "");
+        run.edit([at], |it| it.start = seconds(10));
+        assert!(!old.file.lock().is_reported);
+
+        let first = run.deploy();
+
+        assert_eq!((run.deployed(35), first.count("READY")), (Ok(()), 0));
+        assert_eq!(run.only_process(2).id, first.id + 1);
+        run.loses_nothing(2);
+    }
+
+    fn a_takeover_within_the_new_start_begins_its_trial_anew(stage: &mut Stage) {
+        let (run, old, _) = stage.hosts(1, "");
+        let new = run.deploy();
+        run.serves(5, new);
+        run.pass(seconds(2));
+
+        let child = Process::start(run.world, new.shard, new.host, Habits::default());
+        run.serves(2, child);
+        run.pass(seconds(4));
+
+        assert!(old.is_alive(), "the child has had no trial of its own");
+        assert_eq!((run.deployed(5), old.is_alive()), (Ok(()), false));
+        run.loses_nothing(2);
+    }
+
     fn new_code_that_is_busy_for_a_while_passes(stage: &mut Stage) {
         let (run, ..) = stage.hosts(1, "");
         let new = run.deploy();

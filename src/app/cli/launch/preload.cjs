@@ -10,12 +10,13 @@
 // - It answers the node's pings only while the thread with the bot's handlers runs.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
 // - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
-// - It reports the bot's ports, its launcher and the files that it writes. See `supervise/reports.rs`.
+// - It reports the bot's ports, its launcher, the files that it writes or holds in memory, and an error of its ready
+//   listeners. In a deploy, it halts the new process at a file or port of the old one. See `supervise/reports.rs`.
 'use strict';
 
 const { Buffer } = require('node:buffer');
 const EventEmitter = require('node:events');
-const { closeSync, constants, openSync, writeFileSync, writeSync } = require('node:fs');
+const { closeSync, constants, existsSync, openSync, readFileSync, realpathSync, writeFileSync, writeSync } = require('node:fs');
 const Module = require('node:module');
 const { isIPv6 } = require('node:net');
 const { join, relative, resolve: resolvePath } = require('node:path');
@@ -37,6 +38,9 @@ const READY_EVENTS = ['ready', 'clientReady'];
 /** Some ready listeners never end. */
 const READY_MS_MAX = 5000;
 const READY_POLL_MS = 10;
+const THROWN = Symbol('thrown');
+/** The errors of a ready listener that show broken code. */
+const CODE_ERROR = /^ReferenceError|MODULE_NOT_FOUND/;
 
 /** An exit this soon after an uncaught error is part of the crash. Error reporters take up to two seconds. */
 const CRASH_MS = 3000;
@@ -48,6 +52,11 @@ const TOOL_PATH = /(^|\/)(\.|node_modules\/|bin\/)/;
 
 /** The most written files that a process reports. */
 const WRITES_MAX = 1000;
+/** The most files whose last reading it remembers. A bot reads its data early. */
+const READS_MAX = 10_000;
+const NO_DATA = /\/node_modules\/|\.[cm]?[jt]s$/;
+/** A bot that replaces a file this long after it has read it holds the file in memory. */
+const HELD_AFTER_MS = 5000;
 
 /** As many buckets as a bot can have shards, so that no shard waits for another. */
 const BUCKETS = 4096;
@@ -62,9 +71,12 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const isNodeJs = !globalThis.Bun && !globalThis.Deno;
 const reported = new Set();
+const listed = { writes: new Set(), held: new Set() };
+const reserved = readReserved();
 /** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
 const connections = new Map();
 let crashedAt = -Infinity;
+let uncaughtError;
 /** A promise for each client that is starting. No connection tells its client, so a new one waits for all of these. */
 const starts = new Set();
 const watchedClients = new WeakMap();
@@ -78,7 +90,7 @@ let aliveTimer;
 
 if (node) {
   followPorts();
-  if (isNodeJs) followWrites();
+  if (isNodeJs) followFiles();
   markFirstProcess();
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();
@@ -93,6 +105,9 @@ if (node) {
 function redirectHttp() {
   const modules = { 'http:': require('node:http'), 'https:': require('node:https') };
   const originals = {};
+  // The global agent may lead to a proxy, which can't reach the node.
+  const { Agent, globalAgent } = modules[node.protocol];
+  let agent;
   for (const [protocol, module] of Object.entries(modules)) {
     originals[protocol] = { request: module.request, get: module.get };
     for (const name of ['request', 'get']) {
@@ -100,7 +115,8 @@ function redirectHttp() {
         const options = optionsAtNode(protocol, args);
         if (!options) return originals[protocol][name].apply(this, args);
         const callback = args.find((argument) => typeof argument === 'function');
-        return originals[node.protocol][name](options, callback);
+        agent ??= isNodeJs ? new Agent({ ...globalAgent.options, proxyEnv: undefined }) : undefined;
+        return originals[node.protocol][name]({ ...options, agent }, callback);
       };
     }
   }
@@ -183,12 +199,20 @@ function adaptEmitters() {
 
 /** undici, which is also behind `fetch` and `WebSocket`, sends all requests through its `DispatcherBase`. */
 function redirectUndici(dispatcher, prototype) {
+  let direct;
   dispatcher.dispatch = function (options, ...rest) {
     const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
     // No known library uses undici's WebSocket, so it would never report ready.
     if (isForNode) options = { ...options, origin: node.origin, path: pathAtNode(options.path, options.upgrade, false) };
-    return prototype.dispatch.call(this, options, ...rest);
+    if (isForNode) direct ??= hasOwnConnector(dispatcher) && new dispatcher.constructor();
+    return prototype.dispatch.call((isForNode && direct) || this, options, ...rest);
   };
+}
+
+/** Whether this is an `Agent` that makes its connections its own way, like those in a `ProxyAgent` and for SOCKS. */
+function hasOwnConnector(dispatcher) {
+  const field = (name) => dispatcher[Object.getOwnPropertySymbols(dispatcher).find((it) => it.description === name)];
+  return field('clients') instanceof Map && typeof field('options')?.connect === 'function';
 }
 
 /** A `WebSocket` of the package `ws` leads to a node if its HELLO says so. */
@@ -269,6 +293,7 @@ function watchReady(client) {
     timer ??= timers.setInterval(() => {
       if (results.some(isPending) && performance.now() < deadline) return;
       timers.clearInterval(timer);
+      results.forEach((it) => ignoreError(() => reportFailure(it)));
       end();
     }, READY_POLL_MS).unref();
     return collectResults(client, name, emit, results);
@@ -303,9 +328,9 @@ function collectResults(emitter, name, emit, results) {
     function fn(...args) {
       restore();
       if (record?.once) emitter.removeListener(name, record.fn, undefined, true);
-      const result = (record?.fn ?? listener).apply(this, args);
-      results.push(result);
-      return result;
+      // This stays if the listener throws. To throw its error again would change the crash's report.
+      const at = results.push(THROWN) - 1;
+      return (results[at] = (record?.fn ?? listener).apply(this, args));
     }
     return record ? { fn, context: record.context } : fn;
   });
@@ -321,6 +346,16 @@ function collectResults(emitter, name, emit, results) {
 function isPending(result) {
   const options = { depth: 0, colors: false, customInspect: false };
   return types.isPromise(result) && /^[^{]*\{\s*<pending>/.test(inspect(result, options));
+}
+
+/** Reports only the type of a listener's error, because its message may hold a secret. */
+function reportFailure(result) {
+  const options = { depth: 1, colors: false, customInspect: false };
+  const rejection = types.isPromise(result) && /^[^{]*\{\s*<rejected> (.*)/s.exec(inspect(result, options))?.[1];
+  const error = result === THROWN ? inspect(uncaughtError, options) : rejection;
+  if (!error) return;
+  const cause = CODE_ERROR.exec(error)?.[0];
+  reportOfProcess(cause ? `broken-${cause}` : `raised-${/^\w*Error\b/.exec(error)?.[0] ?? 'Error'}`);
 }
 
 /** Reports ready if the node asks for that. An older node would close the connection. */
@@ -588,10 +623,10 @@ function headOf(data) {
 }
 
 function announceExit() {
-  const noteCrash = () => (crashedAt = performance.now());
+  const noteCrash = (error) => ([crashedAt, uncaughtError] = [performance.now(), error]);
   process.on('uncaughtExceptionMonitor', noteCrash);
   // A listener for this event would prevent the crash.
-  before(process, 'emit', (name) => name === 'unhandledRejection' && noteCrash());
+  before(process, 'emit', (name, error) => name === 'unhandledRejection' && noteCrash(error));
   const announce = () => connections.forEach((it, socket) => announceEnd(socket, it.dispatched ?? it.received));
   for (const name of ['exit', 'execve']) if (process[name]) before(process, name, announce);
   Module.syncBuiltinESMExports();
@@ -708,35 +743,40 @@ function around(object, name, hook) {
   Object.defineProperty(object, name, { value, writable: true, configurable: true });
 }
 
-/** Reports the files that this process writes. The list exists once the bot has connected, so a build adds nothing. */
-function followWrites() {
-  const folder = variable('APOLO_PROCESS_REPORTS');
-  if (!folder) return;
-  const listed = new Set();
-  const list = (file) => {
-    const path = resolvePath(file instanceof URL ? fileURLToPath(file) : file);
-    if (listed.has(path)) return;
-    const descriptor = openSync(join(folder, 'writes'), constants.O_WRONLY | constants.O_APPEND);
-    try {
-      listed.add(path);
-      writeSync(descriptor, `${path}\n`);
-    } finally {
-      closeSync(descriptor);
-    }
+/** Reports the files that this process writes, and those that it holds in memory. */
+function followFiles() {
+  if (!variable('APOLO_PROCESS_REPORTS')) return;
+  const readAt = new Map();
+  const read = (path) => !NO_DATA.test(path) && (readAt.size < READS_MAX || readAt.has(path)) && readAt.set(path, performance.now());
+  const write = (path) => listFile('writes', path);
+  const replace = (path) => {
+    haltAt(path);
+    if (reserved.length > 0) ignoreError(() => haltAt(realpathSync(path)));
+    // No file is listed before the bot has connected, so a build adds nothing.
+    write(path);
+    if (performance.now() > readAt.get(path) + HELD_AFTER_MS) listFile('held', path, realpathSync);
   };
-  const first = (file) => file;
-  const second = (_, file) => file;
-  const opened = (file, flags) =>
-    (typeof flags === 'string' ? /[wa+]/.test(flags) : flags & (constants.O_WRONLY | constants.O_RDWR)) && file;
+  const open = (path, flags) => {
+    const has = (letters, bits) => (typeof flags === 'number' ? flags & bits : typeof flags === 'string' && letters.test(flags));
+    if (has(/w/, constants.O_TRUNC)) return replace(path);
+    if (!has(/a(?!.*\+)/, constants.O_WRONLY)) read(path);
+    if (has(/[a+]/, constants.O_WRONLY | constants.O_RDWR)) write(path);
+  };
   const fs = require('node:fs');
-  const targets = { writeFile: first, appendFile: first, open: opened, rename: second, copyFile: second };
-  for (const [name, target] of Object.entries(targets)) {
+  /** For each function, the position of its file, and what it does to it. */
+  const uses = {
+    readFile: [0, read],
+    writeFile: [0, (path, _, options) => open(path, options?.flag ?? 'w')],
+    appendFile: [0, write],
+    open: [0, open],
+    rename: [1, replace],
+    copyFile: [1, replace],
+  };
+  for (const [name, [at, use]] of Object.entries(uses)) {
     const apply = (original, self, args) => {
-      try {
-        const file = target(...args);
-        if ((typeof file === 'string' || file instanceof URL) && listed.size < WRITES_MAX) list(file);
-      } catch {
-        // The bot works without the report.
+      const [file, ...rest] = args.slice(at);
+      if (typeof file === 'string' || file instanceof URL) {
+        ignoreError(() => use(resolvePath(file instanceof URL ? fileURLToPath(file) : file), ...rest));
       }
       return Reflect.apply(original, self, args);
     };
@@ -746,6 +786,36 @@ function followWrites() {
   }
 }
 
+/** Adds a path to a list, once. It throws while there is no list `writes`. */
+function listFile(name, path, spell = String) {
+  if (listed[name].has(path) || listed[name].size >= WRITES_MAX) return;
+  const flags = constants.O_WRONLY | constants.O_APPEND | (name === 'writes' ? 0 : constants.O_CREAT);
+  const line = `${existsSync(path) ? spell(path) : path}\n`;
+  const descriptor = openSync(join(process.env.APOLO_PROCESS_REPORTS, name), flags);
+  try {
+    listed[name].add(path);
+    writeSync(descriptor, line);
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+/** The paths and ports that a deploy's old process holds. */
+function readReserved() {
+  const path = join(variable('APOLO_PROCESS_REPORTS') ?? '', 'reserved');
+  const isThere = variable('APOLO_PROCESS_REPORTS') && isPermitted({ name: 'read', path }) && existsSync(path);
+  return isThere ? readFileSync(path, 'utf8').split('\n') : [];
+}
+
+/** At one of those, this process has shown that it can start. It waits until apolo kills it. */
+function haltAt(pathOrPort) {
+  if (!reserved.includes(String(pathOrPort))) return;
+  // A bot that saves on its way out has shown the opposite.
+  if (process._exiting) process.kill(process.pid, 'SIGKILL');
+  else reportOfProcess('halted');
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+}
+
 /** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */
 function followPorts() {
   const reportRefusal = (port, error) => error?.code === 'EADDRINUSE' && reportOfProcess(`refused-${port}`);
@@ -753,6 +823,7 @@ function followPorts() {
   before(require('node:net').Server.prototype, 'listen', function (first) {
     const port = Number(first?.port ?? first);
     if (!(port > 0)) return;
+    haltAt(port);
     freePort(port);
     if (!ports.has(this)) {
       this.on('listening', () => reportOfProcess(`listens-${ports.get(this)}`));
@@ -765,6 +836,7 @@ function followPorts() {
     const { serve } = globalThis.Bun;
     globalThis.Bun.serve = (options) => {
       const port = Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000);
+      haltAt(port);
       freePort(port);
       try {
         const server = serve(options);

@@ -8,7 +8,8 @@
 - It tells the node which start and process a client belongs to, and when it is ready for events.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
 - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
-- It reports the bot's ports, its launcher and the files that it writes. See `supervise/reports.rs`.
+- It reports the bot's ports, its launcher, the files that it writes or holds in memory, and an error of its ready
+  listeners. In a deploy, it halts the new process at a file or port of the old one. See `supervise/reports.rs`.
 """
 
 from __future__ import annotations
@@ -40,6 +41,12 @@ READY_REPORT = b'{"op":100,"d":null}'
 # Some ready listeners never end.
 READY_SECONDS_MAX = 5.0
 READY_POLL_SECONDS = 0.01
+# The errors of a ready listener that show broken code. A parser's subclass of `SyntaxError` does not.
+CODE_ERRORS = {
+    *("ImportError", "ModuleNotFoundError", "ExtensionNotFound"),
+    *("SyntaxError", "IndentationError", "TabError"),
+    *("NameError", "UnboundLocalError"),
+}
 # After the usual code 1000, the node would count the events that a crashing bot has read as handled.
 CLOSED_BY_CRASH = 4000
 ALIVE_EVERY_SECONDS = 2.0
@@ -49,8 +56,14 @@ PAUSE_SECONDS = 5.0
 BUCKETS = 4096
 # The most written files that a process reports.
 WRITES_MAX = 1000
+# The most files whose last reading it remembers. A bot reads its data early.
+READS_MAX = 10_000
+# A bot that replaces a file this long after it has read it holds the file in memory.
+HELD_AFTER_SECONDS = 5.0
 
 reported: set[str] = set()
+# The paths and ports that a deploy's old process holds.
+reserved: list[str] = []
 # When each event loop that has had a connection has last run.
 alive_at: dict[Any, float] = {}
 exit_hooks: list[Callable[[], None]] = []
@@ -217,13 +230,39 @@ def watch_on_ready(library: ModuleType) -> None:
 
     @wraps(schedule)
     def schedule_and_note(*args: Any, **options: Any) -> Any:
-        task = schedule(*args, **options)
         readiness = args[2:3] == ("on_ready",) and starting(args[0])
-        if readiness:
-            readiness.tasks.append(task)
+        if not readiness:
+            return schedule(*args, **options)
+        task = schedule(args[0], with_failure_report(args[1]), *args[2:], **options)
+        readiness.tasks.append(task)
         return task
 
     library.Client.dispatch, library.Client._schedule_event = watch_and_dispatch, schedule_and_note
+
+
+def with_failure_report(listener: Any) -> Any:
+    """The library catches the listener's error, and the bot may handle it."""
+
+    async def run(*args: Any, **options: Any) -> Any:
+        try:
+            return await listener(*args, **options)
+        except Exception as error:
+            report_failure(error)
+            # The bot's log should not show this function.
+            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
+            raise
+
+    return run
+
+
+def report_failure(error: BaseException) -> None:
+    """Reports only the type of a ready listener's error, because its message may hold a secret."""
+    causes = [error]
+    while causes[-1].__cause__ and causes[-1].__cause__ not in causes:
+        causes.append(causes[-1].__cause__)
+    names = [type(it).__name__ for it in causes]
+    broken = [it for it in names if it in CODE_ERRORS]
+    report_of_process(f"broken-{broken[-1]}" if broken else f"raised-{names[-1]}")
 
 
 def assign_shard(library: ModuleType) -> None:
@@ -326,6 +365,8 @@ def watch_started_event(module: ModuleType) -> None:
         elif readiness and type(event).__name__ == "StartedEvent":
             readiness.tasks.append(listeners)
             readiness.watch_tasks()
+        elif type(event).__name__ == "ExceptionEvent" and type(event.failed_event).__name__ == "StartedEvent":
+            report_failure(event.exception)
         return listeners
 
     module.EventManagerBase.dispatch = dispatch_and_watch
@@ -535,32 +576,68 @@ def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
 
 
-def follow_writes() -> None:
-    """Reports the files that this process writes. The list exists once the bot has connected, so no build counts."""
+def follow_files() -> None:
+    """Reports the files that this process writes, and those that it holds in memory."""
+    from time import monotonic
+
     folder = os.environ.get("APOLO_PROCESS_REPORTS")
     if not folder or not hasattr(sys, "addaudithook"):
         return
-    writes = os.path.abspath(os.path.join(folder, "writes"))
-    listed = {writes}
+    writes, held = (os.path.abspath(os.path.join(folder, name)) for name in ("writes", "held"))
+    listed: dict[str, set[str]] = {writes: set(), held: set()}
+    read_at: dict[str, float] = {}
+
+    def add(name: str, path: str) -> None:
+        if path in listed[name] or len(listed[name]) >= WRITES_MAX:
+            return
+        # This fails until the bot has connected, so no build counts.
+        descriptor = os.open(name, os.O_WRONLY | os.O_APPEND | (os.O_CREAT if name == held else 0), 0o666)
+        try:
+            listed[name].add(path)
+            os.write(descriptor, f"{os.path.realpath(path) if name == held else path}\n".encode())
+        finally:
+            os.close(descriptor)
+
+    def use(path: str, flags: int) -> None:
+        if flags & os.O_TRUNC:
+            if reserved:
+                halt_at(os.path.realpath(path))
+        elif not flags & os.O_WRONLY and (len(read_at) < READS_MAX or path in read_at):
+            read_at[path] = monotonic()
+        if flags & (os.O_WRONLY | os.O_RDWR):
+            add(writes, path)
+        if flags & os.O_TRUNC and path in read_at and monotonic() > read_at[path] + HELD_AFTER_SECONDS:
+            add(held, path)
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
         if event not in {"open", "os.rename", "sqlite3.connect"}:
             return
         try:
-            if len(listed) > WRITES_MAX or (event == "open" and not args[2] & (os.O_WRONLY | os.O_RDWR)):
-                return
             path = os.path.abspath(os.fsdecode(args[1 if event == "os.rename" else 0]))
-            if path not in listed:
-                descriptor = os.open(writes, os.O_WRONLY | os.O_APPEND)
-                try:
-                    listed.add(path)
-                    os.write(descriptor, f"{path}\n".encode())
-                finally:
-                    os.close(descriptor)
+            if path not in listed and not path.endswith((".py", ".pyc")):
+                use(path, args[2] if event == "open" else os.O_WRONLY | (os.O_TRUNC if event == "os.rename" else 0))
         except Exception:
             return  # An error here would fail the bot's own call.
 
+    try:
+        with open(os.path.join(folder, "reserved"), encoding="utf-8") as file:
+            reserved.extend(file.read().split("\n"))
+    except OSError:
+        pass  # Only the new process of a deploy may have the file.
     sys.addaudithook(audit)
+
+
+def halt_at(path_or_port: object) -> None:
+    """At a file or port of the old process, this one has shown that it can start. It waits until apolo kills it."""
+    if str(path_or_port) not in reserved:
+        return
+    from threading import Event, current_thread
+
+    # A bot that saves on its way out, in `atexit`, has shown the opposite.
+    if hasattr(sys, "last_value") or not current_thread().is_alive():
+        os._exit(1)
+    report_of_process("halted")
+    Event().wait()
 
 
 def follow_ports(module: ModuleType) -> None:
@@ -574,6 +651,7 @@ def follow_ports(module: ModuleType) -> None:
         if not port or self.type != module.SOCK_STREAM:
             bind(self, address)
             return
+        halt_at(port)
         if port in (3000, 3001, 3002):
             free_port(port)
         try:
@@ -625,7 +703,7 @@ def adapt() -> None:
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
     os.register_at_fork(after_in_child=alive_at.clear)
-    follow_writes()
+    follow_files()
     pass_on_to_children()
     if BOT_SHARD:
         mark_first_process()

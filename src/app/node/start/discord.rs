@@ -165,7 +165,10 @@ impl DiscordApi {
                 NodeError::Facts(_) => self.next_look(),
                 error => self.pause_after(error, ASK_AGAIN_MAX.0),
             };
-            let problem = error.to_string();
+            let mut problem = error.to_string();
+            if matches!(error, NodeError::Discord(RestError::Unreachable { .. })) {
+                problem += "; if Discord needs a proxy, set HTTPS_PROXY, because the bot's own is not used";
+            }
             warn!(
                 problem,
                 seconds = pause.as_secs(),

@@ -86,6 +86,11 @@ impl SupervisedConnections {
         starts.push(Arc::downgrade(start));
     }
 
+    /// Whether a connection of this start has asked for a bot shard.
+    pub fn has_identified(&self, start: &BotStart) -> bool {
+        self.known.lock().unpoisoned().iter().any(|it| start.has_connection(it))
+    }
+
     pub(in crate::proxy) fn knows(&self, id: StartId) -> bool {
         self.starts().iter().any(|it| it.id == id) && !is_planted(PlantedFault::UnnamedProcess)
     }

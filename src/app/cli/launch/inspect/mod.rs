@@ -100,6 +100,12 @@ impl Inspector {
     }
 }
 
+/// Keeps the data files among those that the bot writes. This blocks.
+pub(super) fn keep_data(paths: &mut Vec<String>) {
+    let root = fs::canonicalize(bot_folder()).unwrap_or_default();
+    paths.retain(|it| names::kind_of_written(Path::new(it), &root).is_some());
+}
+
 /// Tools that switch a link to a new release also delete the old ones.
 fn warn_if_left_behind(data_dir: &Path) {
     let Ok(first) = env::current_dir() else { return };

@@ -39,7 +39,7 @@ const START_TARGET: &str = "apolo::cli::launch::supervise::restart";
 
 impl Launcher for BotCommand {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
-        let ProcessStart { id, shard, node } = start;
+        let ProcessStart { id, shard, reserved, node, .. } = start;
         let mut process = self.process_with(&["--own-session"]);
         process.env("APOLO_START_ID", id.0.to_string());
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
@@ -53,7 +53,7 @@ impl Launcher for BotCommand {
                 ("APOLO_BOT_SHARD", format!("{index}/{total}")),
             ]);
         }
-        let reports = self.processes.add().ok();
+        let reports = self.processes.add(reserved).ok();
         process.envs(reports.as_ref().map(|it| ("APOLO_PROCESS_REPORTS", it.path())));
         let reads_input = shard.is_none_or(|it| it.index == 0);
         let terminal = reads_input.then(TerminalUse::begin).flatten();

@@ -8,28 +8,36 @@
 //! | `refused-PORT` | has found the port in use |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
+//! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener: one of its code, or any other |
+//! | `halted` | has come to a path or a port in the file `reserved`, and waits for its end |
 //!
 //! The file `writes` appears when Node.js or Python has connected. From then on, each process adds a line with the path
-//! of each file that it writes.
+//! of each file that it writes. If it replaces a file long after it has last read it, it adds the path to `held` too.
 
 use std::{
     fs::{self, File},
     io::{self, BufRead as _, BufReader, Read as _},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, Weak},
+    time::Duration,
 };
 
 use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
-use crate::app::supervisor::ProcessPorts;
+use crate::app::cli::launch::inspect::keep_data;
+use crate::app::supervisor::ProcessReport;
 use apolo_base::model::Unpoisoned as _;
 
 /// The most files that are read. A launcher whose child keeps crashing adds one each time.
 const FILES_MAX: usize = 1_024;
 
-/// How much of `writes` is read.
-const WRITES_BYTES_MAX: u64 = 256 * 1024;
+/// How much of a list of paths is read.
+const LIST_BYTES_MAX: u64 = 256 * 1024;
+
+/// A process that has run this long and has held no file shows that the bot has lost that habit.
+const FORGETS_AFTER: Duration = Duration::from_mins(10);
 
 /// The folder with the reports of one process. Dropping this removes it.
 #[derive(Debug)]
@@ -37,20 +45,32 @@ pub(super) struct ProcessReports {
     folder: TempDir,
     /// systemd does not clean a folder that is locked.
     _lock: File,
+    began: Instant,
+    held_before: HeldFiles,
 }
 
 /// The reports of all processes that run. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::app::cli) struct RunningReports(Arc<Mutex<Vec<Weak<ProcessReports>>>>);
+pub(in crate::app::cli) struct RunningReports {
+    all: Arc<Mutex<Vec<Weak<ProcessReports>>>>,
+    held_before: HeldFiles,
+}
+
+/// The files that an ended process has held. Its successor may not have saved them yet, or only does so at its end.
+type HeldFiles = Arc<Mutex<Vec<String>>>;
 
 impl RunningReports {
     /// Creates the folder for a new process.
-    pub(super) fn add(&self) -> io::Result<Arc<ProcessReports>> {
+    pub(super) fn add(&self, reserved: &[String]) -> io::Result<Arc<ProcessReports>> {
         let folder = TempDir::with_prefix("apolo-process-")?;
         let lock = File::open(folder.path())?;
         let _ = lock.try_lock();
-        let reports = Arc::new(ProcessReports { folder, _lock: lock });
-        let mut all = self.0.lock().unpoisoned();
+        if !reserved.is_empty() {
+            fs::write(folder.path().join("reserved"), reserved.join("\n"))?;
+        }
+        let (began, held_before) = (Instant::now(), Arc::clone(&self.held_before));
+        let reports = Arc::new(ProcessReports { folder, _lock: lock, began, held_before });
+        let mut all = self.all.lock().unpoisoned();
         all.retain(|it| it.strong_count() > 0);
         all.push(Arc::downgrade(&reports));
         Ok(reports)
@@ -58,20 +78,18 @@ impl RunningReports {
 
     /// The files that the processes have written, or `None` if none reports them. This blocks.
     pub(in crate::app::cli::launch) fn written_files(&self) -> Option<Vec<PathBuf>> {
-        let all: Vec<_> = self.0.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
-        let mut lists = all.iter().flat_map(|it| File::open(it.path().join("writes"))).peekable();
+        let all: Vec<_> = self.all.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
+        let mut lists = all.iter().filter_map(|it| it.list("writes")).peekable();
         lists.peek()?;
-        let lines = lists
-            .flat_map(|it| BufReader::new(it.take(WRITES_BYTES_MAX)).lines().map_while(Result::ok));
-        Some(lines.map(PathBuf::from).collect())
+        Some(lists.flatten().map(PathBuf::from).collect())
     }
 
     /// Whether a copy has started the bot in further processes. This blocks.
     pub(in crate::app::cli::launch) fn show_launcher(&self) -> bool {
-        let all: Vec<_> = self.0.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
+        let all: Vec<_> = self.all.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
         all.iter().any(|reports| {
             // A launcher in another language, such as a shell, shows only by its children.
-            let connected = reports.numbers("connects-").filter_map(Pid::from_raw);
+            let connected = reports.values("connects-").filter_map(Pid::from_raw);
             reports.has("launched")
                 || connected.filter(|pid| test_kill_process(*pid).is_ok()).count() > 1
         })
@@ -83,18 +101,41 @@ impl ProcessReports {
         self.folder.path()
     }
 
-    pub(super) fn ports(&self) -> ProcessPorts {
-        let [bound, refused] = ["listens-", "refused-"].map(|it| self.numbers(it).collect());
-        ProcessPorts { bound, refused }
+    pub(super) fn read(&self) -> ProcessReport {
+        let [bound, refused] = ["listens-", "refused-"].map(|it| self.values(it).collect());
+        let [code_error, other_error] = ["broken-", "raised-"].map(|it| self.values(it).next());
+        let (mut held_files, has_halted) = (self.held_files(), self.has("halted"));
+        held_files.extend_from_slice(&self.held_before.lock().unpoisoned());
+        ProcessReport { bound, refused, held_files, has_halted, code_error, other_error }
+    }
+
+    fn held_files(&self) -> Vec<String> {
+        let Some(mut paths) = self.list("held") else { return Vec::new() };
+        keep_data(&mut paths);
+        paths
+    }
+
+    fn list(&self, name: &str) -> Option<Vec<String>> {
+        let file = File::open(self.path().join(name)).ok()?;
+        Some(BufReader::new(file.take(LIST_BYTES_MAX)).lines().map_while(Result::ok).collect())
     }
 
     fn has(&self, name: &str) -> bool {
         self.path().join(name).exists()
     }
 
-    fn numbers<T: std::str::FromStr>(&self, prefix: &str) -> impl Iterator<Item = T> {
+    fn values<T: std::str::FromStr>(&self, prefix: &str) -> impl Iterator<Item = T> {
         let files = fs::read_dir(self.path()).into_iter().flatten().flatten().take(FILES_MAX);
         files.filter_map(move |it| it.file_name().to_str()?.strip_prefix(prefix)?.parse().ok())
+    }
+}
+
+impl Drop for ProcessReports {
+    fn drop(&mut self) {
+        let held = self.held_files();
+        if !held.is_empty() || self.began.elapsed() >= FORGETS_AFTER {
+            *self.held_before.lock().unpoisoned() = held;
+        }
     }
 }
 
@@ -103,9 +144,22 @@ mod tests {
     use super::*;
 
     fn with(running: &RunningReports, names: &[&str]) -> Arc<ProcessReports> {
-        let reports = running.add().unwrap();
+        let reports = running.add(&[]).unwrap();
         names.iter().for_each(|name| fs::write(reports.path().join(name), "").unwrap());
         reports
+    }
+
+    #[test]
+    fn a_held_data_file_counts_for_later_processes_too() {
+        let running = RunningReports::default();
+        let (first, crashing) = (with(&running, &[]), with(&running, &[]));
+        fs::write(first.path().join("held"), "/bot/avatar.png\n/bot/coins.json\n").unwrap();
+        assert_eq!(first.read().held_files, ["/bot/coins.json"]);
+        assert!(crashing.read().held_files.is_empty());
+
+        drop((first, crashing));
+
+        assert_eq!(with(&running, &[]).read().held_files, ["/bot/coins.json"]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::{
     terminal::{TerminalUse, is_in_background},
 };
 use crate::app::cli::tether::GroupTether;
-use crate::app::supervisor::{LaunchedProcess, PortReader};
+use crate::app::supervisor::{LaunchedProcess, ReportReader};
 
 /// The processes. The end of apolo kills them all.
 #[derive(Debug)]
@@ -83,9 +83,9 @@ impl LaunchedProcess for ProcessGroup {
         test_kill_process_group(self.group).is_ok() || self.detached.iter().any(ProcessEntry::runs)
     }
 
-    fn ports(&self) -> Option<PortReader> {
+    fn reports(&self) -> Option<ReportReader> {
         let reports = self.reports.clone()?;
-        Some(Arc::new(move || reports.ports()))
+        Some(Arc::new(move || reports.read()))
     }
 
     fn signal_detached(&mut self, signal: Signal) -> bool {

@@ -1,0 +1,130 @@
+//! Decides from the scripts' reports whether a deploy's new process may run beside the old one, and replace it.
+
+use std::{fmt, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{ProcessReport, ReportReader, process::StartedProcess};
+use apolo_base::hooks::{PlantedFault, is_planted, spawn_blocking};
+
+/// How often a deploy reads the reports. A new process that should not run may get events for this long.
+pub(super) const REPORTS_EVERY: Duration = Duration::from_millis(100);
+
+/// Something of the old process that no second one can share.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Conflict {
+    Port(u16),
+    /// Each process would overwrite the other's changes.
+    File(String),
+}
+
+/// The reports of a process, also after its end. Without the process, or without scripts, they are empty.
+pub(super) struct Reports(Option<ReportReader>);
+
+/// The two processes of a deploy.
+pub(super) struct Overlap<'a> {
+    pub(super) old: &'a Reports,
+    pub(super) new: Reports,
+    /// Set under `--deploy auto`.
+    pub(super) avoids_conflicts: bool,
+}
+
+impl Conflict {
+    /// One that is known before the new process starts. An earlier deploy has failed to get `taken_port`.
+    pub(super) fn foreseen(old: &ProcessReport, taken_port: Option<u16>) -> Option<Self> {
+        let port = taken_port.filter(|it| old.bound.contains(it));
+        old.held_files.first().cloned().map(Self::File).or_else(|| port.map(Self::Port))
+    }
+
+    /// One that has shown while both run.
+    fn between(old: &ProcessReport, new: &ProcessReport) -> Option<Self> {
+        Self::foreseen(old, new.refused.iter().copied().find(|it| old.bound.contains(it)))
+    }
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Port(port) => write!(f, "holds port {port}"),
+            Self::File(path) => write!(f, "holds {path} in memory"),
+        }
+    }
+}
+
+/// The error with which broken code has ended a ready listener. If the old process has one too, the bot works despite it.
+pub(super) fn new_code_error(old: &ProcessReport, new: &ProcessReport) -> Option<String> {
+    new.code_error.clone().filter(|_| old.code_error.is_none())
+}
+
+impl Reports {
+    pub(super) fn of(process: Option<&StartedProcess>) -> Self {
+        Self(process.and_then(|it| it.tree.process.reports()))
+    }
+
+    pub(super) async fn read(&self) -> ProcessReport {
+        let Some(read) = self.0.clone() else { return ProcessReport::default() };
+        let mut report = spawn_blocking(move || read()).await.unwrap_or_default();
+        report.held_files.retain(|_| !is_planted(PlantedFault::OverlappingHolders));
+        report
+    }
+}
+
+impl Overlap<'_> {
+    /// A conflict, and the result of [`new_code_error`].
+    pub(super) async fn obstacles(&self) -> (Option<Conflict>, Option<String>) {
+        let (old, new) = (self.old.read().await, self.new.read().await);
+        let conflict = Conflict::between(&old, &new).filter(|_| self.avoids_conflicts);
+        (conflict, new_code_error(&old, &new))
+    }
+
+    pub(super) async fn until_obstacle(&self) {
+        while self.obstacles().await == (None, None) {
+            sleep(REPORTS_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ports(bound: u16, refused: [u16; 2]) -> ProcessReport {
+        ProcessReport { bound: vec![bound], refused: refused.to_vec(), ..ProcessReport::default() }
+    }
+
+    #[test]
+    fn only_a_port_of_the_old_process_is_a_conflict() {
+        let conflict = |new| Conflict::between(&ports(80, [81, 83]), &new);
+
+        assert_eq!(conflict(ports(80, [81, 82])), None);
+        assert_eq!(conflict(ports(84, [81, 80])), Some(Conflict::Port(80)));
+    }
+
+    #[test]
+    fn a_port_is_foreseen_once_it_was_taken_and_while_the_bot_has_it() {
+        let old = ports(80, [0, 0]);
+
+        let foreseen = [None, Some(80), Some(81)].map(|taken| Conflict::foreseen(&old, taken));
+
+        assert_eq!(foreseen, [None, Some(Conflict::Port(80)), None]);
+    }
+
+    #[test]
+    fn only_a_file_of_the_old_process_is_a_conflict_and_it_goes_before_a_port() {
+        let holder = ProcessReport { held_files: vec!["/a.json".into()], ..ports(80, [80, 80]) };
+
+        assert_eq!(Conflict::between(&holder, &holder), Some(Conflict::File("/a.json".into())));
+        assert_eq!(Conflict::between(&ProcessReport::default(), &holder), None);
+    }
+
+    #[test]
+    fn broken_code_counts_unless_the_old_process_has_some_too() {
+        let error = Some("NameError".to_owned());
+        let broken = ProcessReport { code_error: error.clone(), ..ProcessReport::default() };
+        let unlucky = ProcessReport { other_error: error.clone(), ..ProcessReport::default() };
+
+        assert_eq!(new_code_error(&unlucky, &broken), error);
+        assert_eq!(new_code_error(&broken, &broken), None);
+        assert_eq!(new_code_error(&ProcessReport::default(), &unlucky), None);
+    }
+}
