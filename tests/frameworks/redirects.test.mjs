@@ -68,6 +68,19 @@ describe('a process under `apolo exec`', { concurrency: 2 }, () => {
     });
   }
 
+  const PROXY_CLIENTS = ['undiciWithProxy', 'fetchWithProxy', 'httpWithProxy'];
+  for (const [client, command, variable = 'HTTP_PROXY'] of [...PROXY_CLIENTS.map(inNode), aiohttp, [...aiohttp, 'OWN_PROXY']]) {
+    it(`uses its proxy for other hosts, but not for the node, with ${client} and ${variable}`, async (test) => {
+      const { node, other: proxy, run } = await arrange(test);
+      const urls = ['https://discord.com/api/a', `http://${node.host}/api/a`, 'http://other.example/'];
+
+      await run([...command, ...urls], { [variable]: `http://${proxy.host}` });
+
+      assert.deepEqual(node.seen, Array(2).fill(`${node.host}/api/a`));
+      assert.deepEqual(proxy.seen.map((it) => it.slice(0, 'other.example'.length)), ['other.example']);
+    });
+  }
+
   for (const [client, command] of [inNode('fetch'), aiohttp]) {
     it(`changes nothing without APOLO_GATEWAY_URL, with ${client}`, async (test) => {
       const { other, run, reports } = await arrange(test);
@@ -121,6 +134,8 @@ async function listen(test) {
     seen.push(request.headers.host + request.url);
     response.setHeader('connection', 'close').end();
   });
+  // As a proxy, it serves each tunnel itself.
+  server.on('connect', (_, socket) => socket.write('HTTP/1.1 200 OK\r\n\r\n', () => server.emit('connection', socket)));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   test.after(() => server.close());
   const { port } = server.address();

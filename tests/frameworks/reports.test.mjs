@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdtempSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -123,6 +123,25 @@ describe("a bot's process", { concurrency: 3 }, () => {
     assert.notEqual(sockets[0].who.entry, sockets[1].who.entry);
   });
 
+  for (const [file, fault, report] of [
+    ['failing.mjs', 'import', 'broken-MODULE_NOT_FOUND'],
+    ['failing.mjs', 'name', 'broken-ReferenceError'],
+    ['failing.mjs', 'channel', 'raised-TypeError'],
+    ['failing.py', 'cog', 'broken-ModuleNotFoundError'],
+    ['failing.py', 'channel', 'raised-AttributeError'],
+    ['failing.py', 'hikari', 'broken-ModuleNotFoundError'],
+  ]) {
+    it(`reports ${report} before it reports ready, with ${file} ${fault}`, async (test) => {
+      const { sockets, until, cwd, output } = await start(test, [file.endsWith('py') ? PYTHON[0] : node, here(`bots/${file}`), fault]);
+
+      await until(() => sockets[0]?.times[READY_REPORT]);
+
+      assert.deepEqual(readdirSync(cwd).filter((it) => /^(broken|raised)-/.test(it)), [report]);
+      await until(() => output().includes('Error'));
+      assert.doesNotMatch(output(), /sitecustomize/);
+    });
+  }
+
   it('keeps its listeners, and survives a rejection that it handles', async (test) => {
     const { sockets, until, output } = await start(test, [node, here('bots/listeners.cjs')]);
 
@@ -175,6 +194,7 @@ async function start(test, [program, ...args], habits = {}, asks = (url) => url.
   const env = {
     APOLO_ALIVE_DIR: cwd,
     APOLO_GATEWAY_URL: `http://127.0.0.1:${port}`,
+    APOLO_PROCESS_REPORTS: cwd,
     APOLO_START_ID: '7',
     BOTS_OWN_TOKEN: TOKEN,
     HOME: cwd,

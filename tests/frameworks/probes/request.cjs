@@ -20,6 +20,17 @@ const CLIENTS = {
     const { Agent, request } = require('undici');
     await (await request(url, { dispatcher: new Agent() })).body.text();
   },
+  undiciWithProxy: async (url) => {
+    const { ProxyAgent, request } = require('undici');
+    await (await request(url, { dispatcher: new ProxyAgent(process.env.HTTP_PROXY) })).body.text();
+  },
+  fetchWithProxy: async (url) => (await fetch(url, { dispatcher: new (require('undici').EnvHttpProxyAgent)() })).text(),
+  // As global-agent and NODE_USE_ENV_PROXY do.
+  httpWithProxy: (url) => {
+    const { hostname, port } = new URL(process.env.HTTP_PROXY);
+    http.globalAgent = Object.assign(new http.Agent(), { createConnection: () => require('node:net').connect(port, hostname) });
+    return CLIENTS.httpWithUrl(url);
+  },
   httpWithUrl: (url) => answer(moduleFor(url).get(url)),
   httpWithOptions: (url) => {
     const { hostname, port, pathname, search, host } = new URL(url);
