@@ -4,7 +4,9 @@ use std::{
     io, mem, os::unix::process::ExitStatusExt as _, pin::pin, process::ExitStatus, time::Duration,
 };
 
-use apolo::supervisor::{LaunchedProcess, Launcher, ProcessStart, ProcessUsage, ReportReader, Signal};
+use apolo::supervisor::{
+    LaunchedProcess, Launcher, ProcessStart, ProcessUsage, ReportReader, Signal,
+};
 use futures_util::future::BoxFuture;
 use tokio::{
     sync::{Notify, watch},
