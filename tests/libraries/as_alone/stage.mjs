@@ -1,5 +1,7 @@
 // What a process needs to take part in the play, even without discord.js: the chat and the clock.
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { request } from "node:http";
 import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -28,8 +30,8 @@ export async function settle() {
 /** The chat's channel appears shortly after the very first login. */
 export function post(content) {
   const headers = { authorization: `Bot ${process.env.DISCORD_TOKEN}`, "content-type": "application/json" };
-  const request = { method: "POST", headers, body: JSON.stringify({ content }) };
-  return track(until(async () => (await fetch(`${api}/v10/channels/${CHANNEL}/messages`, request)).status !== 404));
+  const send = () => request(`${api}/v10/channels/${CHANNEL}/messages`, { method: "POST", headers }).end(JSON.stringify({ content }));
+  return track(until(async () => (await once(send(), "response"))[0].resume().statusCode !== 404));
 }
 
 /** A timer, which fires each time that the test's clock strikes. */

@@ -24,10 +24,10 @@ use super::{
 };
 use crate::supervised::ShellLine;
 
-const LOOK_EVERY: Duration = Duration::from_millis(40);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// How often the users ask, from an act's trouble to its end.
-const ASK_EVERY: Duration = Duration::from_millis(400);
+const ASK_EVERY: Duration = Duration::from_millis(700);
 
 pub(super) struct Play<'a> {
     row: &'a Row,
@@ -232,7 +232,9 @@ impl<'a> Play<'a> {
             }
             if now >= self.next_question {
                 self.next_question = now + ASK_EVERY;
-                self.users.allow_identify().await;
+                if way == Way::Alone {
+                    self.users.allow_identify().await;
+                }
                 if self.is_asking {
                     self.users.ask(&self.host.bot.discord, act, self.is_in_gap).await;
                 }

@@ -1,12 +1,17 @@
 //! The bot's users. They write in the simulator's chat, and read there what the bot posts.
 
-use apolo::{GuildId, simulator::Simulator};
+use std::time::Duration;
+
+use apolo::{GuildId, ShardId, ShardTotal, simulator::Simulator};
 use reqwest::Client;
 use serde_json::{Value, json};
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
-/// The guild of the simulator's chat.
+/// The guild of the simulator's chat. `Simulator::interact` does not work there.
 const HOME: GuildId = GuildId(214_169_155_200 << 22);
+
+/// Each look at the chat costs as much as several events, so one look should find several.
+const READ_EVERY: Duration = Duration::from_millis(200);
 
 /// A message or a slash command, which the bot answers with its number.
 pub(super) struct Question {
@@ -39,7 +44,9 @@ impl Users {
         self.questions.extend(["message", "command"].map(|kind| Question { act, kind, is_in_gap }));
         self.say(&format!("pay {number}")).await;
         let command = json!({ "id": "77", "type": 1, "name": (number + 1).to_string() });
-        discord.interact(HOME, 1 << 40, &command, None).expect("the bot is in the guild");
+        let guilds = discord.guild_ids(ShardId(0), ShardTotal::ONE);
+        let guild = guilds.into_iter().find(|it| *it != HOME).expect("another guild");
+        discord.interact(guild, 1 << 40, &command, None).expect("the bot is in the guild");
     }
 
     /// Returns false while the bot has no session, which closes the chat.
@@ -78,5 +85,6 @@ async fn read_chat(client: Client, url: String, posts: watch::Sender<Vec<String>
         let new = entries.filter(|it| it["kind"] == "message");
         let texts = new.filter_map(|it| it["data"]["content"].as_str()).map(str::to_owned);
         posts.send_modify(|all| all.extend(texts));
+        sleep(READ_EVERY).await;
     }
 }
