@@ -72,7 +72,7 @@ pub(crate) struct Process {
     pub(crate) got: Shared<Received>,
     pub(crate) second_got: Shared<Received>,
     /// Counts the children that its manager has started.
-    pub(super) child: Shared<u32>,
+    pub(crate) child: Shared<u32>,
     /// Breaks its connection.
     pub(crate) cut: Notify,
     /// Lets it end its session, and exit.

@@ -110,11 +110,12 @@ scenarios!(
         run.serves(5, new);
         run.pass(seconds(2));
 
-        let child = Process::start(run.world, new.shard, new.host, Habits::default());
-        run.serves(2, child);
+        let second = Process::start(run.world, new.shard, new.host, Habits::default());
+        *second.child.lock() = 1;
+        run.serves(2, second);
         run.pass(seconds(4));
 
-        assert!(old.is_alive(), "the child has had no trial of its own");
+        assert!(old.is_alive(), "the second child has had no trial of its own");
         assert_eq!((run.deployed(5), old.is_alive()), (Ok(()), false));
         run.loses_nothing(2);
     }
