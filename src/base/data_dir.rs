@@ -18,7 +18,7 @@ pub const RESERVED_SPACE: &str = "ballast";
 
 const GIT_IGNORE: &str = ".gitignore";
 
-/// An empty file which says that a bot that the node started has been ready.
+/// Names the last command of a bot that has been ready on the node.
 pub const BOT_WAS_READY: &str = "bot-was-ready";
 
 /// The departure marker.
