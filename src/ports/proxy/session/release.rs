@@ -107,7 +107,8 @@ impl BotSession<'_, '_> {
     async fn close_broken(&mut self, end: BotDisconnect) {
         let bot_shard = self.claim.process.bot_shard;
         warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
-        let (events, backlogs) = (self.progress.journal().unhandled().count(), self.gateway.relay.backlogs());
+        let (events, backlogs) =
+            (self.progress.journal().unhandled().count(), self.gateway.relay.backlogs());
         if events > 0 && !backlogs.forbids_repeats() {
             warn!(%bot_shard, events, "a new process gets the last events again, and may answer them twice; `--repeats off` drops them instead");
         }
