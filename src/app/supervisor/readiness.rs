@@ -168,7 +168,7 @@ fn are_replaced(earlier: &[ShardSession], present: &[ShardSession]) -> bool {
 mod tests {
     use super::*;
 
-    fn session(index: u32, total: u32, id: &str) -> ShardSession {
+    fn session(index: u64, total: u64, id: &str) -> ShardSession {
         (BotShard::new(index, total).unwrap(), SessionId(id.to_owned()))
     }
 

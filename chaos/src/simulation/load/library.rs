@@ -234,7 +234,7 @@ pub(super) async fn open(
     is_starting: bool,
     stream: DuplexStream,
 ) -> Option<(Socket, Value)> {
-    let child = *process.child.lock();
+    let child = process.id as u32 * 1_000 + *process.child.lock();
     let start = process
         .host
         .map(|(_, id)| format!("&apolo_start={id}&apolo_pid={child}&apolo_thread=0&apolo_entry=1"));

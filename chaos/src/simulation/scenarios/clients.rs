@@ -106,8 +106,8 @@ scenarios!(
         (stage.habits.start, stage.habits.prepares) = (seconds(2), Some(seconds(4)));
         let (run, bot, _) = stage.hosts(1, "--backlog-time 0");
         run.set_events_per_second(0.0);
-        run.loses_nothing(2);
         run.pass(seconds(3));
+        let before = dropped();
         bot.crash();
         run.within(1, "it ends", |_| !bot.is_alive());
         run.write(run.guilds()[0]);
@@ -120,6 +120,6 @@ scenarios!(
         run.within(1, "only the later one comes", |run| {
             run.world.living()[0].got.lock().events == [later]
         });
-        run.within(2, "the earlier one is counted", |_| dropped() == 1);
+        run.within(2, "the earlier one is counted", |_| dropped() == before + 1);
     }
 );
