@@ -23,6 +23,7 @@ discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = URL.with_scheme("ws")
 version = VERSION.read_text()
 started_at = time.monotonic()
 intents = discord.Intents(guilds=True, guild_messages=True, message_content=True)
+options: dict[str, Any] = {}
 hooks: list[tuple[str, Callable[..., Any]]] = []
 timers: list[Callable[[], None]] = []
 unfinished: set[asyncio.Task[Any]] = set()
@@ -148,7 +149,7 @@ bot: PlainBot
 
 def run() -> None:
     global bot
-    bot = PlainBot("!", intents=intents)
+    bot = PlainBot("!", intents=intents, **options)
     report("started")
     while HOLD.exists():
         time.sleep(0.05)

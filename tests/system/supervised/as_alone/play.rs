@@ -12,7 +12,7 @@
 
 use std::{fs, time::Duration};
 
-use harness::DEADLINE;
+use harness::{DEADLINE, holds_within};
 use rustix::process::{Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
@@ -63,6 +63,10 @@ impl<'a> Play<'a> {
         Box::pin(play.deploy()).await;
         Box::pin(play.failure()).await;
         Box::pin(play.restart()).await;
+        if way == Way::Apolo && row.values("flags").any(|it| it.contains("--hold-commands")) {
+            // Held commands may run after the last cue. The verdict names those that never do.
+            let _ = holds_within(DEADLINE, async || play.users.have_all_answers("restart")).await;
+        }
         if play.host.bot.discord.presence_updates() > 0 {
             play.outcome.count("all acts", "due presence");
         }

@@ -46,7 +46,9 @@ impl Users {
         let command = json!({ "id": "77", "type": 1, "name": (number + 1).to_string() });
         let guilds = discord.guild_ids(ShardId(0), ShardTotal::ONE);
         let guild = guilds.into_iter().find(|it| *it != HOME).expect("another guild");
-        discord.interact(guild, 1 << 40, &command, None).expect("the bot is in the guild");
+        // While one command of a user is held, their next ones do not run.
+        let user = (1 << 40) + number as u64;
+        discord.interact(guild, user, &command, None).expect("the bot is in the guild");
     }
 
     /// Returns false while the bot has no session, which closes the chat.
@@ -60,6 +62,11 @@ impl Users {
     pub(super) async fn allow_identify(&self) {
         let request = self.client.patch(format!("{}/settings", self.url));
         request.json(&json!({ "max_concurrency": 16 })).send().await.expect("the simulator runs");
+    }
+
+    pub(super) fn have_all_answers(&self, act: &str) -> bool {
+        let mut questions = self.questions.iter().enumerate().filter(|(_, it)| it.act == act);
+        questions.all(|(number, _)| self.have_seen(&format!("answer {number}")))
     }
 
     pub(super) fn have_seen(&self, post: &str) -> bool {
