@@ -9,7 +9,8 @@ on("ready", async () => {
   if (!process.env.APOLO_GATEWAY_URL) return;
   const guilds = [...client.guilds.cache.values()];
   await Promise.all(guilds.map((guild) => guild.members.fetch()));
-  incomplete = guilds.filter((guild) => guild.members.cache.size !== guild.memberCount).length;
+  // The users of the slash commands are no members, but get into the cache too.
+  incomplete = guilds.filter((guild) => guild.members.cache.size < guild.memberCount).length;
 });
 on("check", () => post(`due ${incomplete} guilds lack members`));
 await run();
