@@ -81,7 +81,7 @@ pub(in crate::proxy) struct ClientRole {
 
 #[derive(Debug, Default)]
 pub(super) struct StartClients {
-    /// Those that have a claim, or wait for one. A closed one stays until the next one for its bot shard comes.
+    /// Those that have a claim, or wait for one. A closed one stays until another takes its place.
     claiming: Vec<Arc<Client>>,
     extra: Vec<Arc<Client>>,
     count: u64,
@@ -124,7 +124,7 @@ impl SupervisedConnections {
             commands: command_sender,
             news: news_sender,
         });
-        clients.claiming.retain(|it| it.is_open() || !it.overlaps(&own));
+        clients.claiming.retain(|it| it.is_open() || !it.overlaps(&own) || it.may_return_before(&own));
         clients.extra.retain(|it| it.is_open());
         clients.claiming.push(Arc::clone(&own));
         drop(clients);
@@ -164,7 +164,8 @@ impl ClientRole {
         let (mut all, own) = (self.all(), &self.own);
         let comes_first =
             |it: &Arc<Client>| it.rank > own.rank && !it.replaces(own) && counts(&it.process);
-        if self.rivals(&all.claiming).any(comes_first)
+        let mut others = all.claiming.iter().filter(|it| it.overlaps(own) && (it.is_open() || it.may_return_before(own)));
+        if others.any(comes_first)
             && !is_planted(PlantedFault::DisplacingClient)
         {
             let StartClients { claiming, extra, .. } = &mut *all;
@@ -250,6 +251,12 @@ impl Client {
         self.process.bot_shard.excludes(other.process.bot_shard)
     }
 
+    /// Whether this client, once closed, keeps its place from another, which would take its waiting events. One with as
+    /// many intents may be its own next connection.
+    fn may_return_before(&self, other: &Self) -> bool {
+        self.rank.0 > other.rank.0 && !self.replaces(other) && !self.has_logged_out.load(Relaxed)
+    }
+
     /// Whether the two are an old and a new child of a manager.
     fn replaces(&self, other: &Self) -> bool {
         self.origin.entry == other.origin.entry && self.origin != other.origin
@@ -301,6 +308,24 @@ mod tests {
             let both = [rig.client([1, 1], [0, 1], 0b011), rig.client(origin, shard, intents)];
 
             assert_eq!(both.each_ref().map(|it| it.role.gives_way()), give_way, "{origin:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_with_fewer_intents_leaves_the_claim_to_one_whose_connection_has_broken() {
+        for (logs_out, intents, gives_way) in [(false, 0b01, true), (false, 0b11, false), (true, 0b01, false)] {
+            let rig = Rig::new();
+            let bot = rig.client([1, 1], [0, 1], 0b11);
+            if logs_out {
+                bot.role.note_logout();
+            }
+            drop(bot);
+
+            let next = rig.client([1, 1], [0, 1], intents);
+
+            assert_eq!(next.role.gives_way(), gives_way);
+            next.role.step_up();
+            assert!(!next.role.gives_way());
         }
     }
 
