@@ -172,7 +172,7 @@ impl Supervision {
             () = overlap.until_obstacle() => Ok(()),
         };
         new.life.rule = self.supervisor.rules.hangs;
-        let has_passed = new.has_passed;
+        let (has_passed, has_logged_in) = (new.has_passed, new.life.has_logged_in);
         let (conflict, code_error) = overlap.obstacles().await;
         let tried = code_error.map_or(tried, |it| Err(DeployError::BrokenListener(it)));
         // 2. If the two can't run side by side, or the new one has failed, give the events back to the old one.
@@ -191,6 +191,7 @@ impl Supervision {
         if let Err(reason) = tried {
             let works = matches!(reason, DeployError::Replaced | DeployError::BrokenListener(_));
             let has_all_ports = overlap.new.read().await.refused.is_empty();
+            explain_failure(&reason, has_logged_in, has_all_ports);
             let reason = old_goes_on(if later.next.is_some() || has_all_ports {
                 reason
             } else {
@@ -400,6 +401,19 @@ pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployErr
     }
     new.has_passed = was_ready && new.claims.is_ready();
     if is_gone(&new.claims) { Err(DeployError::Disconnected) } else { Ok(()) }
+}
+
+/// Names what differs from a plain restart, if a process has failed beside the old one.
+fn explain_failure(reason: &DeployError, has_logged_in: bool, has_all_ports: bool) {
+    if has_logged_in {
+        warn!(
+            "the old process does not start again: it sees a short outage of each guild, and the failed one's changes at Discord, such as slash commands, stay"
+        );
+    } else if has_all_ports && matches!(reason, DeployError::Ended(_)) {
+        warn!(
+            "the new process has ended before its login; if the bot refuses to run twice, use `--deploy stop-first`"
+        );
+    }
 }
 
 fn old_goes_on(reason: DeployError) -> DeployError {

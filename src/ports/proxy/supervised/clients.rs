@@ -124,7 +124,9 @@ impl SupervisedConnections {
             commands: command_sender,
             news: news_sender,
         });
-        clients.claiming.retain(|it| it.is_open() || !it.overlaps(&own) || it.may_return_before(&own));
+        clients
+            .claiming
+            .retain(|it| it.is_open() || !it.overlaps(&own) || it.may_return_before(&own));
         clients.extra.retain(|it| it.is_open());
         clients.claiming.push(Arc::clone(&own));
         drop(clients);
@@ -164,10 +166,11 @@ impl ClientRole {
         let (mut all, own) = (self.all(), &self.own);
         let comes_first =
             |it: &Arc<Client>| it.rank > own.rank && !it.replaces(own) && counts(&it.process);
-        let mut others = all.claiming.iter().filter(|it| it.overlaps(own) && (it.is_open() || it.may_return_before(own)));
-        if others.any(comes_first)
-            && !is_planted(PlantedFault::DisplacingClient)
-        {
+        let mut others = all
+            .claiming
+            .iter()
+            .filter(|it| it.overlaps(own) && (it.is_open() || it.may_return_before(own)));
+        if others.any(comes_first) && !is_planted(PlantedFault::DisplacingClient) {
             let StartClients { claiming, extra, .. } = &mut *all;
             extra.extend(claiming.extract_if(.., |it| Arc::ptr_eq(it, own)));
         }
@@ -313,7 +316,9 @@ mod tests {
 
     #[test]
     fn a_client_with_fewer_intents_leaves_the_claim_to_one_whose_connection_has_broken() {
-        for (logs_out, intents, gives_way) in [(false, 0b01, true), (false, 0b11, false), (true, 0b01, false)] {
+        for (logs_out, intents, gives_way) in
+            [(false, 0b01, true), (false, 0b11, false), (true, 0b01, false)]
+        {
             let rig = Rig::new();
             let bot = rig.client([1, 1], [0, 1], 0b11);
             if logs_out {
