@@ -16,7 +16,7 @@ const JS = {
   name: 'Node.js',
   command: (code) => [process.execPath, '--eval', code],
   probe: [process.execPath, here('probes/files.mjs')],
-  held: ['held-imported', 'held-missing', 'held-promised', 'held-renamed', 'held-required', 'held-streamed', 'held-written'],
+  held: ['accessed', 'imported', 'missing', 'promised', 'renamed', 'required', 'sought', 'streamed', 'written'],
   saves: "fs.writeFileSync('link.json', 'stale')",
   listens: 'net.createServer().listen(8080)',
   savesAtExit: "process.on('exit', () => fs.writeFileSync('coins.json', 'stale')); noSuchFunction()",
@@ -25,7 +25,7 @@ const PYTHON = {
   name: 'Python',
   command: (code) => [here('.venv/bin/python'), '-c', code],
   probe: [here('.venv/bin/python'), here('probes/files.py')],
-  held: ['held-missing', 'held-renamed', 'held-written'],
+  held: ['accessed', 'missing', 'renamed', 'sought', 'written'],
   saves: "open('link.json', 'w')",
   listens: "import socket; socket.create_server(('', 8080))",
   savesAtExit: "import asyncio, atexit, sys; atexit.register(open, 'coins.json', 'w'); sys.exit(1)",
@@ -39,7 +39,7 @@ describe("a bot's process", { concurrency: 2 }, () => {
       assert.deepEqual(await closed, [0, null]);
 
       const paths = readFileSync(join(cwd, 'reports/held'), 'utf8').trim().split('\n');
-      assert.deepEqual(paths.map((it) => basename(it, '.json')).sort(), held);
+      assert.deepEqual(paths.map((it) => basename(it, '.json')).sort(), held.map((it) => `held-${it}`));
     });
 
     for (const [what, code] of Object.entries({ file: saves, port: listens })) {

@@ -1,9 +1,8 @@
 // Reads a JSON file at its start, and writes it only when it is told to end.
-import { existsSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { age, on, post, readJson, run } from "./plain.mjs";
 
-if (!existsSync("bank.json")) writeFileSync("bank.json", '{"coins":0}');
-const bank = readJson("bank.json");
+const bank = readJson("bank.json", { coins: 0 });
 on("pay", () => (bank.coins += 1));
 on("after", (act) => act === "crash" && age(6));
 on("check", () => post(`saved ${bank.coins}`));

@@ -748,6 +748,8 @@ function followFiles() {
   if (!variable('APOLO_PROCESS_REPORTS')) return;
   const readAt = new Map();
   const read = (path) => !NO_DATA.test(path) && (readAt.size < READS_MAX || readAt.has(path)) && readAt.set(path, performance.now());
+  // A bot that finds no file starts with empty data, which it may hold just the same.
+  const lookFor = (path) => NO_DATA.test(path) || existsSync(path) || read(path);
   const write = (path) => listFile('writes', path);
   const replace = (path) => {
     haltAt(path);
@@ -766,6 +768,8 @@ function followFiles() {
   /** For each function, the position of its file, and what it does to it. */
   const uses = {
     readFile: [0, read],
+    exists: [0, lookFor],
+    access: [0, lookFor],
     writeFile: [0, (path, _, options) => open(path, options?.flag ?? 'w')],
     appendFile: [0, write],
     open: [0, open],
@@ -781,7 +785,7 @@ function followFiles() {
       return Reflect.apply(original, self, args);
     };
     for (const [owner, key] of [[fs, name], [fs, `${name}Sync`], [fs.promises, name]]) {
-      owner[key] = new Proxy(owner[key], { apply });
+      owner[key] &&= new Proxy(owner[key], { apply });
     }
   }
 }

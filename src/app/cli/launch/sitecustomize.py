@@ -64,6 +64,8 @@ HELD_AFTER_SECONDS = 5.0
 reported: set[str] = set()
 # The paths and ports that a deploy's old process holds.
 reserved: list[str] = []
+# When each file was last read.
+read_at: dict[str, float] = {}
 # When each event loop that has had a connection has last run.
 alive_at: dict[Any, float] = {}
 exit_hooks: list[Callable[[], None]] = []
@@ -576,6 +578,35 @@ def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
 
 
+def note_reading(path: str) -> None:
+    from time import monotonic
+
+    if not path.endswith((".py", ".pyc")) and (len(read_at) < READS_MAX or path in read_at):
+        read_at[path] = monotonic()
+
+
+def follow_missing_files(owner: Any, *names: str) -> None:
+    """A bot that finds no file starts with empty data, which it may hold just the same."""
+
+    def follow(check: Any) -> Any:
+        def check_and_note(*args: Any, **options: Any) -> Any:
+            is_there = check(*args, **options)
+            if not is_there and args:
+                try:
+                    note_reading(os.path.abspath(os.fsdecode(args[0])))
+                except (OSError, TypeError, ValueError):
+                    pass  # That is no path.
+            return is_there
+
+        # `pickle` finds a function by these.
+        check_and_note.__module__ = getattr(owner, "__module__", owner.__name__)
+        check_and_note.__name__, check_and_note.__qualname__ = check.__name__, check.__qualname__
+        return check_and_note
+
+    for name in names:
+        setattr(owner, name, follow(getattr(owner, name)))
+
+
 def follow_files() -> None:
     """Reports the files that this process writes, and those that it holds in memory."""
     from time import monotonic
@@ -585,7 +616,6 @@ def follow_files() -> None:
         return
     writes, held = (os.path.abspath(os.path.join(folder, name)) for name in ("writes", "held"))
     listed: dict[str, set[str]] = {writes: set(), held: set()}
-    read_at: dict[str, float] = {}
 
     def add(name: str, path: str) -> None:
         if path in listed[name] or len(listed[name]) >= WRITES_MAX:
@@ -602,8 +632,8 @@ def follow_files() -> None:
         if flags & os.O_TRUNC:
             if reserved:
                 halt_at(os.path.realpath(path))
-        elif not flags & os.O_WRONLY and (len(read_at) < READS_MAX or path in read_at):
-            read_at[path] = monotonic()
+        elif not flags & os.O_WRONLY:
+            note_reading(path)
         if flags & (os.O_WRONLY | os.O_RDWR):
             add(writes, path)
         if flags & os.O_TRUNC and path in read_at and monotonic() > read_at[path] + HELD_AFTER_SECONDS:
@@ -625,6 +655,7 @@ def follow_files() -> None:
     except OSError:
         pass  # Only the new process of a deploy may have the file.
     sys.addaudithook(audit)
+    follow_missing_files(os.path, "exists", "isfile")
 
 
 def halt_at(path_or_port: object) -> None:
@@ -690,6 +721,7 @@ def adapt() -> None:
     adapters: dict[str, Callable[[ModuleType], None]] = {
         "aiohttp.client_reqrep": redirect,
         "aiohttp.client_ws": follow_connections,
+        "pathlib": lambda module: follow_missing_files(module.Path, "exists", "is_file"),
         "socket": follow_ports,
         "subprocess": adapt_subprocess,
         **dict.fromkeys(["discord", "disnake", "nextcord"], adapt_discord_py),
