@@ -192,6 +192,9 @@ impl Supervision {
             let works = matches!(reason, DeployError::Replaced | DeployError::BrokenListener(_));
             let has_all_ports = overlap.new.read().await.refused.is_empty();
             explain_failure(&reason, has_logged_in, has_all_ports);
+            if has_logged_in {
+                warn_of_posts(&before, &old.read().await);
+            }
             let reason = old_goes_on(if later.next.is_some() || has_all_ports {
                 reason
             } else {
@@ -208,6 +211,7 @@ impl Supervision {
                 old.end(Signal::TERM).await;
             }
             self.other = None;
+            warn_of_posts(&before, &old.read().await);
         } else {
             self.make_way_for_spare(later).await?;
         }
@@ -412,6 +416,15 @@ fn explain_failure(reason: &DeployError, has_logged_in: bool, has_all_ports: boo
     } else if has_all_ports && matches!(reason, DeployError::Ended(_)) {
         warn!(
             "the new process has ended before its login; if the bot refuses to run twice, use `--deploy stop-first`"
+        );
+    }
+}
+
+/// Compares the old process's reports from before and after it ran beside the new one.
+fn warn_of_posts(before: &ProcessReport, after: &ProcessReport) {
+    if after.posted_at != before.posted_at {
+        warn!(
+            "the old process has posted by itself while the new one ran, so a timer's post may come twice, or a goodbye after the greeting; `--deploy stop-first` prevents that"
         );
     }
 }

@@ -1,6 +1,6 @@
 //! What the supervisor needs of a machine: to start a process, signal it, wait for its end, and read its reports.
 
-use std::{fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc};
+use std::{fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc, time::SystemTime};
 
 use futures_util::future::BoxFuture;
 
@@ -94,6 +94,8 @@ pub struct ProcessReport {
     pub held_files: Vec<String>,
     /// Whether it has come to one of [`ProcessStart::reserved`].
     pub has_halted: bool,
+    /// When it has last posted a message that answers no event.
+    pub posted_at: Option<SystemTime>,
     /// The type of an error in a first ready listener that shows broken code, and that of any other.
     pub code_error: Option<String>,
     pub other_error: Option<String>,

@@ -102,6 +102,27 @@ async fn the_good_process_outlives_two_versions_that_throw_once_they_are_ready()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_warns_only_if_the_old_process_posts_beside_the_new_one() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("version", "careless");
+    let line = bot.start(&format!("{RUN} node $BOT"));
+    bot.pid("ready", 0).await;
+    bot.write("version", "says goodbye");
+
+    for deploys in 1..=2 {
+        line.signal(Signal::HUP);
+
+        let done = || bot.said().matches("the deploy is done").count();
+        until("the deploy", async || done() == deploys).await;
+        assert_eq!(bot.said().matches("has posted by itself").count(), deploys - 1);
+        bot.message_reaches(bot.pid("ready", deploys).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn with_stop_first_the_new_process_reads_what_the_old_one_has_saved() {
     if !has_discord_js() {
         return;

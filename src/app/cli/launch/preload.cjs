@@ -10,8 +10,9 @@
 // - It answers the node's pings only while the thread with the bot's handlers runs.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
 // - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
-// - It reports the bot's ports, its launcher, the files that it writes or holds in memory, and an error of its ready
-//   listeners. In a deploy, it halts the new process at a file or port of the old one. See `supervise/reports.rs`.
+// - It reports the bot's ports, its launcher, the files that it writes or holds in memory, messages that answer no event,
+//   and an error of its ready listeners. In a deploy, it halts the new process at a file or port of the old one. See
+//   `supervise/reports.rs`.
 'use strict';
 
 const { Buffer } = require('node:buffer');
@@ -58,6 +59,11 @@ const NO_DATA = /\/node_modules\/|\.[cm]?[jt]s$/;
 /** A bot that replaces a file this long after it has read it holds the file in memory. */
 const HELD_AFTER_MS = 5000;
 
+const POST_PATH = /^\/api\/(v\d+\/)?(channels\/\d+\/messages|webhooks\/\d+\/[\w-]{1,100})(\?|$)/;
+/** A message that is posted this long after the last event is probably no answer. */
+const UNPROMPTED_AFTER_MS = 2000;
+const UNPROMPTED_EVERY_MS = 1000;
+
 /** As many buckets as a bot can have shards, so that no shard waits for another. */
 const BUCKETS = 4096;
 /** The managers' default pauses for each shard, and the signatures of `spawn` that are known to have them. */
@@ -87,6 +93,7 @@ let clientThread;
 let askClientThread;
 let isServingThreads = false;
 let aliveTimer;
+let unpromptedFrom = 0;
 
 if (node) {
   followPorts();
@@ -135,6 +142,7 @@ function optionsAtNode(protocol, [first, second]) {
   const isWebSocket = headers.some(([name]) => name.toLowerCase() === 'upgrade');
   if (!goesToNode(origin, options.path, isWebSocket)) return undefined;
 
+  notePost(options);
   const { hostname, port } = urlToHttpOptions(node);
   // These were chosen for a connection to Discord.
   for (const name of ['agent', 'createConnection', 'defaultPort', 'host', 'servername']) delete options[name];
@@ -204,6 +212,7 @@ function redirectUndici(dispatcher, prototype) {
     const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
     // No known library uses undici's WebSocket, so it would never report ready.
     if (isForNode) options = { ...options, origin: node.origin, path: pathAtNode(options.path, options.upgrade, false) };
+    if (isForNode) notePost(options);
     if (isForNode) direct ??= hasOwnConnector(dispatcher) && new dispatcher.constructor();
     return prototype.dispatch.call((isForNode && direct) || this, options, ...rest);
   };
@@ -263,6 +272,8 @@ function adaptDiscordJs(manager) {
   if (manager.attachEvents) before(manager, 'attachEvents', () => addBuckets(manager._ws));
   // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.
   before(manager, 'handlePacket', (packet, from) => {
+    // The sockets may be in other threads.
+    noteEvent();
     const progress = connections.get(manager._ws?.strategy?.shards?.get(from?.id)?.connection);
     if (progress) progress.dispatched = Math.max(progress.dispatched ?? 0, manager.status === 0 ? packet.s : 0);
     progress?.noteDispatch?.(progress.dispatched);
@@ -600,7 +611,9 @@ function followEvents(socket) {
   const progress = {};
   connections.set(socket, progress);
   const note = (data) => {
-    progress.received = Number(EVENT_HEAD.exec(headOf(data))?.[1] ?? progress.received);
+    const sequence = EVENT_HEAD.exec(headOf(data))?.[1];
+    if (sequence) noteEvent();
+    progress.received = Number(sequence ?? progress.received);
     // Eris and Oceanic run their handlers at once.
     if (progress.dispatched === undefined) progress.noteDispatch?.(progress.received);
   };
@@ -709,6 +722,18 @@ function reportLife() {
   again();
   aliveTimer = timers.setInterval(again, 2000);
   aliveTimer.unref();
+}
+
+function noteEvent() {
+  unpromptedFrom = performance.now() + UNPROMPTED_AFTER_MS;
+}
+
+/** Reports a message that no event has caused. An interaction's webhook has a longer token than `POST_PATH` allows. */
+function notePost({ method, path }) {
+  if (performance.now() < unpromptedFrom || !/^post$/i.test(method) || !POST_PATH.test(path)) return;
+  unpromptedFrom = performance.now() + UNPROMPTED_EVERY_MS;
+  reported.delete('posted');
+  reportOfProcess('posted');
 }
 
 function reportOfProcess(name) {

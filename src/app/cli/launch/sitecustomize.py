@@ -8,8 +8,9 @@
 - It tells the node which start and process a client belongs to, and when it is ready for events.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
 - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
-- It reports the bot's ports, its launcher, the files that it writes or holds in memory, and an error of its ready
-  listeners. In a deploy, it halts the new process at a file or port of the old one. See `supervise/reports.rs`.
+- It reports the bot's ports, its launcher, the files that it writes or holds in memory, messages that answer no event,
+  and an error of its ready listeners. In a deploy, it halts the new process at a file or port of the old one. See
+  `supervise/reports.rs`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import sys
 from contextvars import ContextVar
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import module_from_spec
+from time import monotonic
 
 # Every Python process loads this file, and importing `typing` would slow their start.
 TYPE_CHECKING = False
@@ -60,6 +62,11 @@ WRITES_MAX = 1000
 READS_MAX = 10_000
 # A bot that replaces a file this long after it has read it holds the file in memory.
 HELD_AFTER_SECONDS = 5.0
+# An interaction's webhook has a longer token.
+POST_PATH = r"/api/(v\d+/)?(channels/\d+/messages|webhooks/\d+/[\w-]{1,100})"
+# A message that is posted this long after the last event is probably no answer.
+UNPROMPTED_AFTER_SECONDS = 2.0
+UNPROMPTED_EVERY_SECONDS = 1.0
 
 reported: set[str] = set()
 # The paths and ports that a deploy's old process holds.
@@ -69,6 +76,7 @@ read_at: dict[str, float] = {}
 # When each event loop that has had a connection has last run.
 alive_at: dict[Any, float] = {}
 exit_hooks: list[Callable[[], None]] = []
+unprompted_from = 0.0
 
 
 class Readiness:
@@ -144,6 +152,7 @@ def redirect(module: ModuleType) -> None:
                 readiness = connecting.get()
                 if readiness and readiness.is_starting:
                     url = url.update_query(apolo_starting=1)
+            note_post(method, url.raw_path)
             # These were chosen for a connection to Discord.
             headers.pop("Host", None)
             options["proxy"] = None
@@ -287,7 +296,6 @@ def remove_pause(library: ModuleType) -> None:
     """Skips the pause in the library's `before_identify_hook`. A bot's own hook replaces that one, and so stays."""
     import asyncio
     from functools import wraps
-    from time import monotonic
 
     pause: Any = getattr(getattr(library, "Client", None), "before_identify_hook", None)
     launch: Any = getattr(getattr(library, "AutoShardedClient", None), "launch_shard", None)
@@ -462,6 +470,7 @@ def follow_connections(module: ModuleType) -> None:
             connection.is_reading = False
             event = event_head.search(head)
             if event:
+                note_event()
                 connection.received = int(event[1])
                 # This runs just ahead of the tasks that the library now creates for the event.
                 get_running_loop().call_soon(connection.start, connection.received)
@@ -557,7 +566,6 @@ def report(name: str, variable: str = "APOLO_REPORTS") -> None:
 def report_life() -> None:
     """For `apolo health --bot`. See `alive.rs`. Clients may have their own event loops, and none may be blocked."""
     from asyncio import get_running_loop
-    from time import monotonic
 
     loop, name = get_running_loop(), f"alive-{os.getpid()}"
 
@@ -574,13 +582,27 @@ def report_life() -> None:
         again()
 
 
+def note_event() -> None:
+    global unprompted_from
+    unprompted_from = monotonic() + UNPROMPTED_AFTER_SECONDS
+
+
+def note_post(method: str, path: str) -> None:
+    """Reports a message that no event has caused."""
+    from re import fullmatch
+
+    global unprompted_from
+    if monotonic() >= unprompted_from and method.upper() == "POST" and fullmatch(POST_PATH, path):
+        unprompted_from = monotonic() + UNPROMPTED_EVERY_SECONDS
+        reported.discard("posted")
+        report_of_process("posted")
+
+
 def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
 
 
 def note_reading(path: str) -> None:
-    from time import monotonic
-
     if not path.endswith((".py", ".pyc")) and (len(read_at) < READS_MAX or path in read_at):
         read_at[path] = monotonic()
 
@@ -609,8 +631,6 @@ def follow_missing_files(owner: Any, *names: str) -> None:
 
 def follow_files() -> None:
     """Reports the files that this process writes, and those that it holds in memory."""
-    from time import monotonic
-
     folder = os.environ.get("APOLO_PROCESS_REPORTS")
     if not folder or not hasattr(sys, "addaudithook"):
         return

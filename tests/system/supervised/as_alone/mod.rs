@@ -82,6 +82,7 @@ habits! {
     refuses_a_second_instance
     kills_its_predecessor
     has_a_cron_job
+    posts_from_a_loop
     rotates_its_presence
     registers_commands
     saves_at_exit

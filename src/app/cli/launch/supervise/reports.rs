@@ -9,6 +9,7 @@
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener: one of its code, or any other |
+//! | `posted` | has posted a message long after its last event. It creates the file anew each time |
 //! | `halted` | has come to a path or a port in the file `reserved`, and waits for its end |
 //!
 //! The file `writes` appears when Node.js or Python has connected. From then on, each process adds a line with the path
@@ -106,7 +107,8 @@ impl ProcessReports {
         let [code_error, other_error] = ["broken-", "raised-"].map(|it| self.values(it).next());
         let (mut held_files, has_halted) = (self.held_files(), self.has("halted"));
         held_files.extend_from_slice(&self.held_before.lock().unpoisoned());
-        ProcessReport { bound, refused, held_files, has_halted, code_error, other_error }
+        let posted_at = self.path().join("posted").metadata().and_then(|it| it.modified()).ok();
+        ProcessReport { bound, refused, held_files, has_halted, posted_at, code_error, other_error }
     }
 
     fn held_files(&self) -> Vec<String> {
