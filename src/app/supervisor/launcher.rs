@@ -1,6 +1,9 @@
 //! What the supervisor needs of a machine: to start a process, signal it, wait for its end, and read its reports.
 
-use std::{fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc, time::SystemTime};
+use std::{
+    fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc,
+    time::SystemTime,
+};
 
 use futures_util::future::BoxFuture;
 

@@ -10,7 +10,7 @@ use apolo_base::model::HealthStatus;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
-    /// `starved`, `botSilent`, `botDisplaced`, `botStopped`, `copyFailed`, `newRelease`,
+    /// `starved`, `botSilent`, `botDisplaced`, `clientSlow`, `botStopped`, `copyFailed`, `newRelease`,
     /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,

@@ -242,6 +242,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             if self.ready_at.is_some() {
                 let bot_shard = self.client.role.process().bot_shard;
                 warn!(%bot_shard, "an extra client of the bot has left 16 MiB of events unread, so it loses them and has to identify again");
+                self.connection.gateway.supervised.note_overflow(Instant::now());
                 return Err(BotDisconnect::Refused(4009, "the client reads its events too slowly"));
             }
         }

@@ -26,6 +26,9 @@ use tokio::{sync::watch, time::Instant};
 use apolo_base::model::{BotShard, CopyUsage, SessionId, ShardTotal, Unpoisoned as _};
 use apolo_consensus::state::claims::BotProcess;
 
+/// How long the status shows that an extra client has lost events.
+const OVERFLOW_SHOWN_FOR: Duration = Duration::from_mins(10);
+
 /// The connections of this node's gateway, as a supervisor sees them. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct SupervisedConnections {
@@ -38,6 +41,8 @@ pub struct SupervisedConnections {
     requests: Arc<()>,
     /// So has each connection that was displaced a minute ago, outside a deploy.
     displaced: Arc<()>,
+    /// When an extra client has last lost the events that it had not read.
+    overflowed_at: Arc<Mutex<Option<Instant>>>,
     /// Until when a process that has not connected yet waits to repeat a request.
     retries_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -140,7 +145,16 @@ impl SupervisedConnections {
         Arc::weak_count(&self.displaced) > 0
     }
 
-    /// Counts such a connection until the result is dropped.
+    /// Whether an extra client has lately lost events, because it read them too slowly.
+    pub fn has_overflowed(&self, now: Instant) -> bool {
+        self.overflowed_at.lock().unpoisoned().is_some_and(|at| now < at + OVERFLOW_SHOWN_FOR)
+    }
+
+    pub(super) fn note_overflow(&self, now: Instant) {
+        *self.overflowed_at.lock().unpoisoned() = Some(now);
+    }
+
+    /// Counts a displaced connection until the result is dropped.
     pub(super) fn displaced(&self) -> Weak<()> {
         Arc::downgrade(&self.displaced)
     }
@@ -301,6 +315,17 @@ mod tests {
         connection.closed();
         drop(request);
         assert!(!all.awaits_discord(now));
+    }
+
+    #[test]
+    fn an_overflow_shows_for_ten_minutes() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        assert!(!all.has_overflowed(now));
+
+        all.note_overflow(now);
+
+        let shown = [9, 10].map(|it| all.has_overflowed(now + Duration::from_mins(it)));
+        assert_eq!(shown, [true, false]);
     }
 
     #[test]

@@ -216,6 +216,7 @@ impl HealthMonitor {
             bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
             bot_awaits_discord: self.connections.awaits_discord(now),
             has_displaced_bot: self.connections.has_displaced(),
+            has_slow_client: self.connections.has_overflowed(now),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
             ..NodeSigns::of_the_disk(&self.pulse)

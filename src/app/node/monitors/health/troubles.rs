@@ -152,6 +152,7 @@ impl ObservedNode {
             self.of_its_disk(),
             self.of_its_bot(),
             self.of_a_displaced_bot(),
+            self.of_a_slow_client(),
             self.of_starvation(),
             self.of_a_pause(),
             self.of_its_flags(),
@@ -205,6 +206,14 @@ impl ObservedNode {
              if the bot logs in twice, use one client, or start it with `apolo run`"
         );
         Some(trouble("botDisplaced", Healthy, text))
+    }
+
+    fn of_a_slow_client(&self) -> Option<Trouble> {
+        let name = self.signs.has_slow_client.then_some(&self.name)?;
+        let text = format!(
+            "an extra client of the bot at {name} has lost events, because it read them too slowly: give it fewer intents"
+        );
+        Some(trouble("clientSlow", Degraded, text))
     }
 
     fn of_starvation(&self) -> Option<Trouble> {

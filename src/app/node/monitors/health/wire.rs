@@ -52,6 +52,9 @@ pub(super) struct NodeSigns {
     /// Whether a connection there has stayed open for a minute after another has displaced it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_displaced_bot: bool,
+    /// Whether an extra client there has lately lost events that it had not read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_slow_client: bool,
     /// How long the bot's last start took, as far as the node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_start_ms: Option<u64>,
