@@ -102,7 +102,15 @@ impl Supervision {
         let mut ports =
             if old.is_some() { self.supervisor.listening_ports(old).await } else { Vec::new() };
         let can_go_on = self.running.as_ref().is_some_and(|it| !it.life.is_hung());
+        let has_connected = self.running.as_ref().is_some_and(StartedProcess::has_connected);
         let mut deployed = match self.supervisor.rules.order {
+            // Only the gateway can give each event to one of two processes.
+            DeployOrder::Auto | DeployOrder::StartFirst if can_go_on && !has_connected => {
+                warn!(
+                    "the old process has never connected to the node's gateway, so it is stopped first; if it talks to Discord itself, give its library the node's address: see docs/other-libraries.md"
+                );
+                self.stop_first(later).await
+            }
             DeployOrder::Auto | DeployOrder::StartFirst if can_go_on => {
                 Box::pin(self.start_first(&old_reports, later)).await
             }

@@ -68,6 +68,11 @@ impl StartedProcess {
         Err(ProcessEnd::Hung)
     }
 
+    /// Whether it has ever identified at the node.
+    pub(super) fn has_connected(&self) -> bool {
+        self.life.has_logged_in || self.claims.watch_login()()
+    }
+
     /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
     pub(super) async fn stop(&mut self, signal: Signal) {
         self.bar = self.claims.bar();

@@ -48,7 +48,7 @@ const fn cause(signs: Signs) -> Option<&'static str> {
             "it has sent REST requests, but opened no gateway connection; check that it has the node's token, and that it logs in"
         }
         Signs { node: Some(200), .. } => {
-            "it has sent nothing there yet; if it is still building or starting, wait; otherwise note that apolo redirects only Node.js, Bun, Deno and Python, and only if it can set NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots need their library's setting"
+            "it has sent nothing there yet; if it is still building or starting, wait; otherwise note that apolo redirects only Node.js, Bun, Deno and Python, and only if it can set NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots talk to Discord itself without their library's setting: see docs/other-libraries.md"
         }
         Signs { node: Some(_), .. } => "this is not a node's gateway, whose usual port is 7420",
     })
