@@ -189,8 +189,9 @@ impl Session {
     }
 }
 
+/// It names its process as the scripts do, so that its events begin right after its guilds.
 pub fn url(address: SocketAddr) -> String {
-    format!("ws://{address}/?v=10&encoding=json")
+    format!("ws://{address}/?v=10&encoding=json&apolo_pid=1&apolo_thread=0&apolo_entry=1")
 }
 
 /// An IDENTIFY. `fields` add to the usual ones, or replace them.

@@ -1,5 +1,6 @@
 //! Lets events wait until a new process has reported that it is ready. Bots load their commands and open their database in
-//! a ready listener, and would ignore earlier events, or crash on them.
+//! a ready listener, and would ignore earlier events, or crash on them. An unknown library without the scripts reports
+//! nothing, and gets a second after it has read its guilds.
 //!
 //! The owners are not told to start while an old process assists, so that they go on lending it events, or while they
 //! can hold commands. Otherwise only interactions and members are written. The wait ends early if the process needs
@@ -11,6 +12,7 @@ use super::{
     BotSession,
     life::{WaitEnd, WaitFacts},
 };
+use crate::proxy::guilds::library::Library;
 use apolo_base::log::info;
 use apolo_base::model::Unpoisoned as _;
 use apolo_consensus::state::claims::ClaimRequest;
@@ -27,6 +29,7 @@ impl BotSession<'_, '_> {
         }
         let facts = WaitFacts {
             is_starting,
+            is_unknown: self.is_unknown(),
             loading_at: *self.gateway.loading_at.lock().unpoisoned(),
             is_stalled: self.progress.journal().is_stalled(now),
             needs_events: self.commands.has_asked_for_more()
@@ -46,7 +49,15 @@ impl BotSession<'_, '_> {
     /// Whether the events wait until the process is ready. A bot without a backlog would read them in the history too.
     pub(super) fn waits_for_listeners(&self) -> bool {
         let has_backlog = !self.gateway.relay.backlogs().time().is_zero();
-        self.connection.socket.is_starting && (has_backlog || self.has_predecessor())
+        (self.connection.socket.is_starting || self.is_unknown())
+            && (has_backlog || self.has_predecessor())
+    }
+
+    /// Whether neither the scripts nor the library's name tell when the process can use its guilds.
+    fn is_unknown(&self) -> bool {
+        let accepted = &self.connection.accepted;
+        let has_scripts = accepted.is_starting || accepted.origin.is_some();
+        !has_scripts && self.knowledge.library() == Library::Unknown
     }
 
     /// Lets the events of the loaded shards come, unless they are better off at the owners.

@@ -31,6 +31,10 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 /// The same if other connections load their guilds meanwhile. A process is ready only after its last one.
 const READY_WITH_OTHERS_WITHIN: Duration = Duration::from_secs(60);
 
+/// How long events wait for a library that may make its guilds usable in a background task. Discord.Net ignores the
+/// events of a guild until then. On a busy machine, that takes a few hundred milliseconds.
+const GUILDS_USABLE_AFTER: Duration = Duration::from_secs(1);
+
 /// How a session ends while its connection goes on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum SessionEnd {
@@ -81,6 +85,8 @@ pub(super) type SessionResult = Result<SessionEnd, BotDisconnect>;
 pub(super) struct WaitFacts {
     /// Whether it has not reported yet that it is ready.
     pub(super) is_starting: bool,
+    /// Whether it will never report that, and its library is unknown.
+    pub(super) is_unknown: bool,
     /// When a starting process last loaded guilds at this node.
     pub(super) loading_at: Option<Instant>,
     /// Whether it answers no ping.
@@ -233,7 +239,9 @@ impl SessionLife {
         let since = self.waits_since?;
         let last_guilds = facts.loading_at.map_or(since, |it| it.max(since));
         let late = (last_guilds + READY_WITHIN).min(since + READY_WITH_OTHERS_WITHIN);
-        let end = if !facts.is_starting {
+        let is_ready =
+            if facts.is_unknown { now >= since + GUILDS_USABLE_AFTER } else { !facts.is_starting };
+        let end = if is_ready {
             WaitEnd::Ready
         } else if now >= late && !facts.is_stalled {
             // A blocked process would only take the events from one that still answers.
