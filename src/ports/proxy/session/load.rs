@@ -23,6 +23,9 @@ pub(super) const NO_READY: BotDisconnect = BotDisconnect::Refused(4000, "the nod
 /// How often the log says that a process still lacks guilds.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
+/// A process that sends a frame this long after its first ping, and no pong, ignores pings.
+const PONGS_WITHIN: Duration = Duration::from_secs(3);
+
 /// The data of each guild of a batch, unless the owner does not answer.
 type Reading = BoxFuture<'static, Option<Vec<Option<String>>>>;
 
@@ -188,6 +191,18 @@ impl BotSession<'_, '_> {
         info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
         for command in std::mem::take(&mut self.connection.commands) {
             self.command(command);
+        }
+    }
+
+    /// Names a library that never gets its guilds, because no pong shows that it has read READY.
+    pub(super) fn warn_of_ignored_pings(&self) {
+        let socket = &self.connection.socket;
+        if matches!(self.life.phase(), Phase::Ready { .. })
+            && self.progress.journal().unanswered_for(socket.received_at) >= PONGS_WITHIN
+            && socket.answers.note_ignored_pings()
+        {
+            let (bot_shard, library) = (self.claim.process.bot_shard, &self.claim.process.library);
+            warn!(%bot_shard, library, "the bot's library answers no WebSocket ping, so it gets no guilds and no events; see docs/other-libraries.md");
         }
     }
 

@@ -374,6 +374,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if state.cluster_config().is_some_and(|config| config.total != self.shards) {
             return Err(Interruption::Invalid);
         }
+        self.warn_of_ignored_pings();
         self.follow_wait(now);
         self.subscriptions.starts_later =
             !self.life.has_started() && self.leaves_events_at_owners();

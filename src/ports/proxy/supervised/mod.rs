@@ -71,6 +71,8 @@ pub(super) struct PingAnswers {
     state: Arc<Mutex<PingState>>,
     /// Whether a deploy waits for a pong. No other frame will do, because libraries send those from other threads too.
     owes_pong: Arc<AtomicBool>,
+    /// Whether it has sent other frames, but no pong, since its READY.
+    ignores_pings: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -104,6 +106,12 @@ impl SupervisedConnections {
         let known = self.known.lock().unpoisoned();
         let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
         Some(now - open.filter_map(PingState::unanswered_since).min()?)
+    }
+
+    /// Whether the library of a process that is still connected answers no ping.
+    pub fn has_ignored_pings(&self) -> bool {
+        let known = self.known.lock().unpoisoned();
+        known.iter().any(|it| it.answers.ignores_pings.load(Relaxed) && it.answers.state().is_open())
     }
 
     /// The numbers of the bot shards that have had a connection here, and have none now.
@@ -230,6 +238,12 @@ impl PingAnswers {
 
     pub(super) fn ponged(&self) {
         self.owes_pong.store(false, Relaxed);
+        self.ignores_pings.store(false, Relaxed);
+    }
+
+    /// Returns whether this is news.
+    pub(super) fn note_ignored_pings(&self) -> bool {
+        !self.ignores_pings.swap(true, Relaxed)
     }
 
     /// The process has sent a frame, or its end of the connection has closed.

@@ -214,6 +214,7 @@ impl HealthMonitor {
             has_bot: self.groups.0.is_none() || groups.iter().any(|group| group.consumers > 0),
             awaits_bot: groups.iter().any(|group| group.absent_ms.is_some()),
             bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
+            bot_ignores_pings: self.connections.has_ignored_pings(),
             bot_awaits_discord: self.connections.awaits_discord(now),
             has_displaced_bot: self.connections.has_displaced(),
             has_slow_client: self.connections.has_overflowed(now),

@@ -191,6 +191,14 @@ impl ObservedNode {
     }
 
     fn of_its_bot(&self) -> Option<Trouble> {
+        if self.signs.bot_ignores_pings {
+            let text = format!(
+                "the bot at {} gets no guilds and no events, because its library answers no WebSocket ping: see \
+                 docs/other-libraries.md",
+                self.name
+            );
+            return Some(trouble("botSilent", Degraded, text));
+        }
         let ms = self.signs.bot_silent_ms.filter(|ms| *ms >= BOT_SILENT_FROM_MS)?;
         let (name, seconds) = (&self.name, ms / 1_000);
         let text = format!(

@@ -46,6 +46,9 @@ pub(super) struct NodeSigns {
     /// For how long a process of the bot that is connected there has answered nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_silent_ms: Option<u64>,
+    /// Whether the library of such a process answers no WebSocket ping.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bot_ignores_pings: bool,
     /// Whether a process that is starting there waits for Discord's REST API.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) bot_awaits_discord: bool,
