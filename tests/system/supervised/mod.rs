@@ -3,6 +3,7 @@
 mod as_alone;
 mod deploys;
 mod life;
+mod other_languages;
 mod output;
 mod ports;
 mod signals;

@@ -111,7 +111,9 @@ impl SupervisedConnections {
     /// Whether the library of a process that is still connected answers no ping.
     pub fn has_ignored_pings(&self) -> bool {
         let known = self.known.lock().unpoisoned();
-        known.iter().any(|it| it.answers.ignores_pings.load(Relaxed) && it.answers.state().is_open())
+        known
+            .iter()
+            .any(|it| it.answers.ignores_pings.load(Relaxed) && it.answers.state().is_open())
     }
 
     /// The numbers of the bot shards that have had a connection here, and have none now.

@@ -185,7 +185,8 @@ fn the_wait_ends_ten_seconds_after_the_last_guilds_and_within_a_minute() {
 #[test]
 fn the_events_of_an_unknown_library_wait_for_a_second_unless_it_needs_them_or_resumes() {
     let (start, unknown) = (Instant::now(), WaitFacts { is_unknown: true, ..WaitFacts::default() });
-    let end = |facts, ms| after_steps(4, start).follow_wait(facts, start + Duration::from_millis(ms));
+    let end =
+        |facts, ms| after_steps(4, start).follow_wait(facts, start + Duration::from_millis(ms));
 
     assert_eq!([end(unknown, 999), end(unknown, 1_000)], [None, Some(WaitEnd::Ready)]);
     assert_eq!(end(WaitFacts { needs_events: true, ..unknown }, 0), Some(WaitEnd::Needed));
