@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
     net::SocketAddr,
     sync::Arc,
     time::Duration,
@@ -13,7 +14,10 @@ use futures_util::{
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use thiserror::Error;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -122,7 +126,8 @@ impl Seek {
             serving.clone().serve(peer, protocol, stream)
         });
         let waiting = self.waiting.clone();
-        let mut seeker = Seeker { seek: self, formation, random, kept: BTreeSet::from([me]) };
+        let (kept, logged) = (BTreeSet::from([me]), (String::new(), Instant::now()));
+        let mut seeker = Seeker { seek: self, formation, random, kept, logged };
         let outcome =
             stop.run_until_cancelled(seeker.run()).await.unwrap_or(Err(SeekError::Stopped));
         waiting.send_replace(None);
@@ -136,6 +141,8 @@ struct Seeker {
     random: StdRng,
     /// The members that have agreed to this node's own promise. They never withdraw it.
     kept: BTreeSet<NodeId>,
+    /// The last reason in the log, and when this kind of wait began.
+    logged: (String, Instant),
 }
 
 impl Seeker {
@@ -278,15 +285,17 @@ impl Seeker {
     }
 
     /// Tells the operator what the node is waiting for, once for each new reason.
-    fn show_waiting(&self, waiting: Waiting) {
-        self.seek.waiting.send_if_modified(|told| {
-            if told.as_ref() == Some(&waiting) {
-                return false;
-            }
-            info!(reason = %waiting, "not a member yet");
-            *told = Some(waiting);
-            true
-        });
+    fn show_waiting(&mut self, waiting: Waiting) {
+        let (logged, since) = &mut self.logged;
+        if self.seek.waiting.borrow().as_ref().map(discriminant) != Some(discriminant(&waiting)) {
+            *since = Instant::now();
+        }
+        let reason = waiting.after(since.elapsed());
+        if reason != *logged {
+            info!(%reason, "not a member yet");
+            *logged = reason;
+        }
+        self.seek.waiting.send_if_modified(|told| told.replace(waiting) != *told);
     }
 }
 

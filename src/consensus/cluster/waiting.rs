@@ -4,12 +4,16 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::{self, Display},
     net::SocketAddr,
+    time::Duration,
 };
 
 use apolo_base::model::{ClusterId, NodeId};
 
 /// How many items a list in a sentence contains at most.
 const NAMED_MAX: usize = 8;
+
+/// After this time, the forming of a cluster is stuck. A normal one takes a second or two.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// What a node is waiting for before it can take part in its cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -151,6 +155,25 @@ pub enum Waiting {
     },
 }
 
+impl Waiting {
+    /// The reason in words. Only a wait that has lasted gets the advice to delete data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(&self, waited: Duration) -> String {
+        let advice = match self {
+            _ if waited < STUCK_AFTER => return self.to_string(),
+            Self::BeingFormed { .. } => {
+                "; if that node is gone for good, delete the data directories of all nodes that have agreed"
+            }
+            Self::Promises { .. } => {
+                ". If one of them has lost its data directory, delete those of all nodes"
+            }
+            _ => return self.to_string(),
+        };
+        format!("{self}{advice}: no cluster has been formed yet")
+    }
+}
+
 impl Display for Waiting {
     #[expect(clippy::too_many_lines, reason = "one sentence for each reason")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -207,8 +230,7 @@ impl Display for Waiting {
             Self::Founder { name } => write!(f, "all nodes agree; {name} forms the cluster"),
             Self::BeingFormed { cluster, name, founder } => write!(
                 f,
-                "{name} has agreed to form cluster {cluster} with node {founder}; if that node is gone for good, \
-                 delete the data directories of all nodes that have agreed: no cluster has been formed yet"
+                "{name} has agreed to form cluster {cluster} with node {founder}"
             ),
             Self::Marked { name, cluster: Some(cluster) } => write!(
                 f,
@@ -244,8 +266,7 @@ impl Display for Waiting {
                 let missing = missing.iter().map(|(name, says)| format!("{name} ({says})"));
                 write!(
                     f,
-                    "this node forms cluster {cluster} and waits until these nodes agree: {}. If one of them has lost \
-                     its data directory, delete those of all nodes: no cluster has been formed yet",
+                    "this node forms cluster {cluster} and waits until these nodes agree: {}",
                     list(missing)
                 )
             }
@@ -316,6 +337,15 @@ mod tests {
         assert!(said.contains("not connected: b (timed out), c (timed out). Start them"), "{said}");
         assert!(!said.contains("recover"), "{said}");
         assert!(two.to_string().starts_with("no leader answers yet"), "{two}");
+    }
+
+    #[test]
+    fn only_a_wait_that_has_lasted_gets_the_advice_to_delete_data() {
+        let missing = BTreeMap::from([("b".to_owned(), "no answer".to_owned())]);
+        let waiting = Waiting::Promises { cluster: ClusterId(uuid::Uuid::nil()), missing };
+
+        assert!(waiting.after(STUCK_AFTER / 2).ends_with("agree: b (no answer)"));
+        assert!(waiting.after(STUCK_AFTER).contains("delete those of all nodes"));
     }
 
     #[test]

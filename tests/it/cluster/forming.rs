@@ -205,7 +205,8 @@ async fn a_founder_whose_disk_is_gone_is_refused_by_the_nodes_that_promised() {
     a_minute().await;
 
     assert!(waiting.to_string().contains(&promise.cluster.to_string()), "{waiting}");
-    assert!(waiting.to_string().contains("delete the data directories"), "{waiting}");
+    let advice = waiting.after(Duration::from_secs(60));
+    assert!(advice.contains("delete the data directories"), "{advice}");
     for node in nodes {
         assert!(node.is_seeking());
         assert_eq!(node.kill().store.recovered().promise, None);

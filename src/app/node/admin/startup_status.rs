@@ -73,7 +73,7 @@ impl Source for StartupStatus {
         let waiting = self.waiting.borrow().clone();
         let started = waiting != Some(Waiting::Opening);
         let let_in = matches!(waiting, Some(Waiting::Discord { .. }));
-        let waiting = waiting.map(|waiting| waiting.to_string());
+        let waiting = waiting.map(|waiting| waiting.after(self.started.elapsed()));
         let core = self.core.borrow().clone();
         // There is no lease yet that would prove that the leader still leads. So it is only shown if it has admitted
         // this node and a quorum is in reach.
