@@ -6,7 +6,7 @@ pub(super) const DEPLOY: Setting = Setting {
     key: "deploy",
     env: &["APOLO_DEPLOY"],
     placeholder: "ORDER",
-    help: "start-first, or stop-first for a bot's command that can't run twice; auto tries start-first, and stops first if the bot holds a port",
+    help: "start-first, or stop-first for a bot's command that can't run twice; auto stops first only if the bot holds a port, or a data file in memory",
     expected: "auto, start-first or stop-first",
     default: Some("auto"),
     scope: Scope::Node,
