@@ -42,6 +42,21 @@ fn help_lists_every_command_once_with_the_everyday_ones_first() {
 }
 
 #[test]
+fn short_help_has_a_dozen_flags_and_long_help_has_every_setting_in_a_group() {
+    let flags = |help: &str| help.lines().filter(|it| it.starts_with("      --")).count();
+    for name in ["run", "join", "dev", "doctor"] {
+        let [short, long] = ["-h", "--help"].map(|it| stdout(&apolo(&[name, it], &[])));
+
+        assert!((8..=12).contains(&flags(&short)) && short.contains("'--help'"), "{short}");
+        let (_, grouped) = long.split_once("\nThe node:\n").expect("the first group");
+        for setting in apolo::config::SETTINGS.iter().filter(|it| it.key != "endpoint") {
+            let is_it = |line: &str| line.split_whitespace().next() == Some(&format!("--{}", setting.key));
+            assert!(grouped.lines().any(is_it), "{name}: {} is in no group", setting.key);
+        }
+    }
+}
+
+#[test]
 fn usage_errors_end_with_64() {
     for words in
         [&["stat"][..], &[], &["status", "--nonsense"], &["bench", "distribution", "--shards", "0"]]

@@ -1,4 +1,4 @@
-//! Lists the commands in groups, which clap can't do.
+//! Arranges the help: commands and settings in groups, and only the everyday flags under `-h`.
 
 use std::fmt::Write as _;
 
@@ -12,6 +12,51 @@ const GROUPS: [(&str, &str); 7] = [
     ("Stored data", "kv jobs backup restore"),
     ("Other commands", ""),
 ];
+
+/// The headings of the settings. A command's own flags come first, under "Options".
+const SETTING_GROUPS: [(&str, &str); 8] = [
+    ("The node", "data-dir name config log-format log-level"),
+    ("Ports", "http-addr bot-addr gateway-addr discord-addr quic-addr web-forward"),
+    ("Waiting events", "repeats hold-commands hold-notes backlog-size backlog-time wait-for"),
+    (
+        "The bot's process",
+        "spares deploy bot-release restart stop-signal bot-memory bot-moves hang-timeout",
+    ),
+    ("Discord", "discord-api intents presence rest-limit guild-state"),
+    ("The cluster", "peers discover expect voters profile format-max ca-dir join-token-file"),
+    ("Kubernetes", "kubernetes-api service-account-dir"),
+    (
+        "Shards",
+        "total-shards auto-reshard users-per-shard shards-per-pod health-check-interval shard-timeout shard-spawn-delay",
+    ),
+];
+
+/// The flags that `-h` shows, for each command that has all settings.
+const EVERYDAY: [(&str, &str); 4] = [
+    (
+        "run",
+        "data-dir config log-level http-addr deploy stop-signal bot-memory hang-timeout repeats hold-commands intents total-shards",
+    ),
+    (
+        "join",
+        "data-dir name config log-level http-addr deploy hold-commands discover expect ca-dir join-token-file bot-shards",
+    ),
+    ("dev", "nodes shards guilds event-rate for data-dir log-level deploy hold-commands intents"),
+    ("doctor", "json live watch resume-proxy yes data-dir config intents total-shards ca-dir"),
+];
+
+fn with_grouped_flags(command: clap::Command) -> clap::Command {
+    let Some((_, everyday)) = EVERYDAY.iter().find(|(name, _)| *name == command.get_name()) else {
+        return command;
+    };
+    command.mut_args(|argument| {
+        let Some(flag) = argument.get_long() else { return argument };
+        let is_in = |list: &str| list.split(' ').any(|it| it == flag);
+        let heading = SETTING_GROUPS.iter().find(|(_, flags)| is_in(flags)).map(|it| it.0);
+        let is_rare = !is_in(everyday);
+        argument.help_heading(heading).hide_short_help(is_rare)
+    })
+}
 
 pub(super) fn with_groups(command: clap::Command) -> clap::Command {
     let styles = command.get_styles();
@@ -30,5 +75,5 @@ pub(super) fn with_groups(command: clap::Command) -> clap::Command {
         }
     }
     let _ = write!(text, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    command.help_template(text)
+    command.help_template(text).mut_subcommands(with_grouped_flags)
 }
