@@ -50,7 +50,8 @@ fn short_help_has_a_dozen_flags_and_long_help_has_every_setting_in_a_group() {
         assert!((8..=12).contains(&flags(&short)) && short.contains("'--help'"), "{short}");
         let (_, grouped) = long.split_once("\nThe node:\n").expect("the first group");
         for setting in apolo::config::SETTINGS.iter().filter(|it| it.key != "endpoint") {
-            let is_it = |line: &str| line.split_whitespace().next() == Some(&format!("--{}", setting.key));
+            let is_it =
+                |line: &str| line.split_whitespace().next() == Some(&format!("--{}", setting.key));
             assert!(grouped.lines().any(is_it), "{name}: {} is in no group", setting.key);
         }
     }

@@ -3,19 +3,25 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
+    io::{BufRead as _, BufReader},
+    os::unix::net::UnixListener,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::{Child, Output, Stdio},
 };
 
 use apolo::simulator::{Simulator, world::EventKind};
 use harness::{
-    apolo,
+    NodeProcess, apolo,
     discord::{happen, quiet_discord},
     free_address,
     nodes::TOKEN,
-    until,
+    said, until,
 };
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::{
+    fs::{Mode, OFlags, open},
+    process::{Pid, Signal, kill_process},
+    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
+};
 use tempfile::TempDir;
 
 /// A command of apolo that runs in a folder, with its output in a file there.
@@ -45,6 +51,12 @@ impl Launched {
 
     fn said(&self) -> String {
         fs::read_to_string(&self.output).expect("a file")
+    }
+
+    /// Runs another command of apolo in a folder, with the same cache.
+    fn beside(&self, folder: &Path, words: &[&str]) -> Output {
+        let temporary = self.output.parent().expect("a folder");
+        apolo().args(words).current_dir(folder).env("TMPDIR", temporary).output().expect("it runs")
     }
 
     /// The rest of each line that begins with this word.
@@ -243,6 +255,143 @@ async fn dev_fails_if_its_bot_never_connects() {
         assert!(said.contains("never connected") && !said.contains("nothing was lost"), "{said}");
         assert!(said.contains("/simulator/chat") && !said.contains("new Client"), "{said}");
     }
+}
+
+#[tokio::test]
+async fn dev_names_the_bots_databases_and_files_before_it_starts_but_no_value() {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join(".env"), "\u{feff}STORE = \"postgres://bot:s3cret@db\"\r\n")
+        .unwrap();
+    fs::write(folder.path().join("reminders.json"), "[]").unwrap();
+    let (words, variables) = (["--", "sh", "-c", "echo started"], [("REDIS_HOST", "s3cret")]);
+
+    let mut dev = Launched::node(folder.path(), "dev", &words, &variables);
+
+    dev.status().await;
+    let said = dev.said();
+    let (before, _) = said.split_once("started\n").unwrap();
+    assert!(before.contains("databases: REDIS_HOST in the environment, STORE in .env\n"));
+    assert!(before.contains("test data") && before.contains("files: reminders.json\n"));
+    assert!(!said.contains("s3cret") && !said.contains("Ctrl-C now"));
+}
+
+#[test]
+fn in_a_terminal_dev_waits_until_one_run_in_the_folder_has_gone_on() {
+    let folder = TempDir::new().unwrap();
+    // Returns whether it has waited, and whether the bot has run.
+    let run = |is_interrupted: bool| {
+        let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        grantpt(&screen).and_then(|()| unlockpt(&screen)).unwrap();
+        let name = ptsname(&screen, Vec::new()).unwrap();
+        let terminal = open(&*name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty());
+        let ports = ["http", "gateway", "bot", "discord"]
+            .map(|it| format!("--{it}-addr={}", free_address()));
+        let mut command = apolo();
+        command.arg("dev").args(ports).args(["--", "/bin/sh", "-c", ": >ran"]).current_dir(&folder);
+        command.env("TMPDIR", folder.path()).stdin(Stdio::null()).stdout(Stdio::null());
+        let mut dev = NodeProcess::start(command.stderr(terminal.unwrap()));
+        drop(command);
+        let mut lines = BufReader::new(File::from(screen)).lines().map_while(Result::ok);
+        let has_waited = lines.any(|it| it.contains("press Ctrl-C now"));
+        if is_interrupted {
+            dev.signal("INT");
+        }
+        dev.0.wait().unwrap();
+        (has_waited, fs::remove_file(folder.path().join("ran")).is_ok())
+    };
+
+    assert_eq!([true, false, false].map(run), [(true, false), (true, true), (false, true)]);
+    fs::write(folder.path().join(".env"), "DB_HOST=db").unwrap();
+    assert_eq!(run(true), (true, false), "a new database counts as a first run");
+}
+
+#[tokio::test]
+async fn dev_prints_ids_that_the_bot_finds_and_says_how_the_bot_has_ended() {
+    let Some(_) = bot() else { return };
+    let library = crate::libraries::bot::place("node_modules/discord.js");
+    let script = "const client = new (require(process.argv[1]).Client)({ intents: 1 });
+        client.on('clientReady', () => {
+            for (const { id, ownerId, channels } of client.guilds.cache.values())
+                for (const channel of channels.cache.keys())
+                    console.log(`found guild ${id}, its channel ${channel} you as its owner ${ownerId}, the bot and its application ${client.application.id}`);
+            setTimeout(() => process.exit(+process.argv[2]), 2000);
+        }).login();";
+    for (status, end) in
+        [("0", "ended by itself (exit status: 0)"), ("3", "crashed (exit status: 3)")]
+    {
+        let folder = TempDir::new().unwrap();
+        let words = [
+            "--guilds=1",
+            "--shards=1",
+            "--",
+            "node",
+            "-e",
+            script,
+            library.to_str().unwrap(),
+            status,
+        ];
+        let mut dev = Launched::node(folder.path(), "dev", &words, &[]);
+
+        if status != "0" {
+            until("the second start", async || {
+                dev.said()
+                    .split_once("has crashed")
+                    .is_some_and(|(_, rest)| rest.contains("found "))
+            })
+            .await;
+            dev.signal(Signal::INT);
+        }
+
+        assert_eq!(dev.status().await, Some(0));
+        let said = dev.said();
+        let ids = said.split_once("\nids ").unwrap().1.lines().take(2).map(str::trim);
+        assert!(dev.reported("found").contains(&ids.collect::<Vec<_>>().join(" ")));
+        assert!(
+            said.contains(&format!("but the bot has {end}\n"))
+                && !said.contains("nothing was lost")
+        );
+    }
+}
+
+#[tokio::test]
+async fn commands_in_its_folder_find_dev_and_restart_deploys_its_bot() {
+    let Some(bot) = bot() else { return };
+    let (folder, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut dev =
+        Launched::node(folder.path(), "dev", &["--event-rate=0", "--", "node", &bot], &[]);
+    let first = dev.pid("ready", 0).await;
+    let ask = |words: &[&str]| said(&dev.beside(folder.path(), words));
+    until("the status", async || ask(&["status"]).contains("1 of 1 ready")).await;
+
+    assert!(ask(&["restart"]).contains("deployed: 1 of 1"));
+
+    has_ended(first).await;
+    let second = dev.pid("ready", 1).await.as_raw_pid();
+    let logs = ask(&["logs", "--timestamps"]);
+    assert!(logs.contains("Z ") && logs.contains(&format!("[{second}] ready {second}")), "{logs}");
+    assert!(ask(&["status", "--data-dir=apolo-data"]).contains("no node is running"));
+    assert!(said(&dev.beside(elsewhere.path(), &["status"])).contains("no node is running"));
+    fs::create_dir(folder.path().join("apolo-data")).unwrap();
+    let real = UnixListener::bind(folder.path().join("apolo-data/apolo.sock")).unwrap();
+    std::thread::spawn(move || real.incoming().for_each(drop));
+    assert!(ask(&["status"]).contains("apolo-data/apolo.sock"), "a real node goes first");
+    dev.signal(Signal::INT);
+    assert_eq!(dev.status().await, Some(0));
+}
+
+#[tokio::test]
+async fn commands_find_a_cluster_of_dev_and_say_where_its_bot_is() {
+    let folder = TempDir::new().unwrap();
+    let gateway = format!("--gateway-addr={}", free_address());
+    let dev = Launched::start(
+        folder.path(),
+        &["dev", "--nodes=2", "--shards=1", "--guilds=1", &gateway],
+        &[],
+    );
+
+    until("the status", async || dev.beside(folder.path(), &["status"]).status.success()).await;
+
+    assert!(said(&dev.beside(folder.path(), &["deploy"])).contains("a button in the chat"));
 }
 
 #[tokio::test]

@@ -20,7 +20,8 @@ First put the new code on every machine; then ask any node. The deploy stops at
 the first copy that fails, with exit status 1. Ctrl-C does not stop it.
 
 Examples:
-  apolo deploy")]
+  apolo deploy
+  apolo restart    the same command")]
 pub(super) struct Arguments {
     #[command(flatten)]
     flags: ClientFlags,
@@ -43,7 +44,7 @@ const CONFLICTS: [&str; 6] =
     ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let client = ApiClient::new(&configure(arguments.flags)?)?;
+    let client = ApiClient::for_bot(&configure(arguments.flags)?)?;
     say(client.change(&["deploy"]).await?.done)?;
     let (mut shown, mut advanced, mut heard) = (String::new(), Instant::now(), Instant::now());
     let mut number = None;

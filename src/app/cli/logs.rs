@@ -51,7 +51,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let Arguments { follow, tail, since, timestamps, bot_shard, json, flags } = arguments;
-    let client = ApiClient::new(&configure(flags)?)?;
+    let client = ApiClient::for_bot(&configure(flags)?)?;
     let from = since.map_or(0, |since| UnixMillis::now().0.saturating_sub(whole_millis(since)));
     let mut logs = client.logs("", bot_shard).await?;
     logs.lines.retain(|line| line.at_ms.0 >= from);

@@ -21,6 +21,7 @@ mod configure;
 mod deploy;
 #[cfg(feature = "simulator")]
 mod dev;
+mod dev_runs;
 #[cfg(feature = "simulator")]
 mod distribution;
 mod doctor;
@@ -83,6 +84,7 @@ enum Command {
     /// Run a Node.js or Python bot so that it reaches a node instead of Discord
     Exec(launch::exec::Arguments),
     /// Restart the bot with its new code, one copy after the other
+    #[command(visible_alias = "restart")]
     Deploy(deploy::Arguments),
     /// End the bot's processes, while its shards stay connected
     Stop(stop::Arguments),

@@ -49,6 +49,10 @@ pub enum CopyPlacement {
 }
 
 impl CopyRunner {
+    pub(crate) fn new(supervisor: Supervisor, node: &Node) -> Self {
+        Self { supervisor, host: CopyHost::of(node) }
+    }
+
     /// Runs the bot until `stop`, and the node until the bot has ended, so that the bot has REST until then. `stop` is also
     /// cancelled when the node ends by itself. `inspect` adds to the supervisor's findings.
     ///
@@ -63,7 +67,7 @@ impl CopyRunner {
         stop: &CancellationToken,
     ) -> Result<(), SupervisorError> {
         let last_call = &supervisor.last_call.clone();
-        let (runner, holding) = (Self { supervisor, host: CopyHost::of(&node) }, last_call.hold());
+        let (runner, holding) = (Self::new(supervisor, &node), last_call.hold());
         // The runner holds the store open, so it must be dropped before the node ends.
         let bot = async move {
             let _ended = (last_call.wanted.drop_guard_ref(), holding);
@@ -130,9 +134,9 @@ impl CopyRunner {
         }
     }
 
-    /// Shows the bot of `apolo run` in the status, and lets `apolo deploy` reach it. That bot ignores the leader's
-    /// plan, so only a single node does this.
-    async fn adopt(&self, bot: &SupervisedBot) -> Infallible {
+    /// Shows the bot of `apolo run` or `apolo dev` in the status, and lets `apolo deploy` reach it. That bot ignores the
+    /// leader's plan, so only a single node does this.
+    pub(crate) async fn adopt(&self, bot: &SupervisedBot) -> Infallible {
         if !self.host.is_alone() {
             return pending().await;
         }

@@ -9,7 +9,7 @@ use crate::{
     Simulator,
     core::{SimulatorCore, lock},
     rest::offer,
-    world::HOME,
+    world::{HOME, HOME_CHANNEL, bot_id, owner_id},
 };
 use apolo_base::model::GuildId;
 
@@ -30,6 +30,11 @@ impl ChatLink {
 
     pub fn url(&self) -> String {
         self.core.edge.origin("http") + "/simulator/chat"
+    }
+
+    /// The ids of the chat's guild, channel and user, and of the bot.
+    pub fn ids(&self) -> [u64; 4] {
+        [HOME.0, HOME_CHANNEL, owner_id(), bot_id(self.core.options.seed).0]
     }
 
     /// Keeps the registered commands in this file. Call it before the first IDENTIFY.

@@ -39,17 +39,19 @@ gateway    http://{address}/api (for a bot in any library, with any token)
 }
 
 /// The last lines of a run in which the nodes got every event. A bot on the gateway may still lack some.
-pub(super) fn conclusion(backlog: BacklogView) -> String {
+/// `end` says how the bot has ended by itself.
+pub(super) fn conclusion(backlog: BacklogView, end: Option<&str>) -> String {
     let waited = match backlog.events {
         0 => String::new(),
         events => format!("bot        {} events were still waiting for it\n", thousands(events)),
     };
-    match backlog.dropped {
-        0 => format!("{waited}nothing was lost"),
-        dropped => format!(
-            "{waited}the nodes got every event, but dropped {} that the bot did not get in time",
-            thousands(dropped)
-        ),
+    let dropped = (backlog.dropped > 0).then(|| {
+        format!("dropped {} that the bot did not get in time", thousands(backlog.dropped))
+    });
+    let troubles: Vec<_> = [dropped.as_deref(), end].into_iter().flatten().collect();
+    match troubles[..] {
+        [] => format!("{waited}nothing was lost"),
+        _ => format!("{waited}the nodes got every event, but {}", troubles.join(", and ")),
     }
 }
 
@@ -62,7 +64,7 @@ mod tests {
         let waiting = BacklogView { events: 5, ..BacklogView::default() };
         let dropped = BacklogView { dropped: 3, ..BacklogView::default() };
 
-        assert!(conclusion(waiting).ends_with("still waiting for it\nnothing was lost"));
-        assert!(conclusion(dropped).starts_with("the nodes got every event, but dropped 3 "));
+        assert!(conclusion(waiting, None).ends_with("still waiting for it\nnothing was lost"));
+        assert!(conclusion(dropped, None).starts_with("the nodes got every event, but dropped 3 "));
     }
 }

@@ -2,6 +2,7 @@
 //! processes.
 
 mod bot;
+mod caution;
 mod cluster;
 mod gateway;
 mod live;
@@ -27,6 +28,7 @@ use super::{
     CommandFailure,
     client::ApiClient,
     configure::{configure, warn_of_misplaced_settings},
+    dev_runs,
     launch::{
         BotCommand, beside,
         bypass::{BypassGuard, guarded},
@@ -35,7 +37,7 @@ use super::{
     run::consumers,
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
-use crate::app::supervisor::{BotRules, Supervisor};
+use crate::app::supervisor::{BotRules, CopyRunner, Supervisor};
 use apolo_base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
 use apolo_base::model::{ShardTotal, Token};
 use apolo_base::telemetry;
@@ -123,13 +125,18 @@ impl Arguments {
         BypassGuard::around(command, &self.token()).map(Some)
     }
 
-    /// Checks the settings. Lets commands wait for the user's bot, unless a setting says otherwise.
-    fn prepare_settings(&mut self) -> Result<(), CommandFailure> {
+    /// Checks the settings, and warns of the bot's data. Lets commands wait for the bot, unless a setting says otherwise.
+    async fn prepare(&mut self) -> Result<(), CommandFailure> {
+        check_guilds(self)?;
+        check_flags(&self.flags, self.nodes)?;
         let config = load(&self.flags.clone().sources(Environment::of_process())?)?.config;
         warn_of_misplaced_settings(&config);
         config.check_holding(!self.command.is_empty())?;
         if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
             self.flags = self.flags.clone().or("hold-commands", "60s");
+        }
+        if !self.command.is_empty() {
+            caution::warn_of_real_data(&config).await;
         }
         Ok(())
     }
@@ -150,7 +157,8 @@ Examples:
   apolo dev --data-dir ./dev-data              keep the node's data after the run
 
 This needs neither a token nor Discord. It accepts any token and all intents.
-To watch a resharding, run `apolo reshard 24` with the data directory that it prints.";
+Only Discord is simulated, so give your bot test data. In the same folder, other
+commands find this run: try `apolo status`, or `apolo reshard 24`.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -210,9 +218,7 @@ struct DevRun {
 pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> {
     let total =
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
-    check_guilds(&arguments)?;
-    check_flags(&arguments.flags, arguments.nodes)?;
-    arguments.prepare_settings()?;
+    Box::pin(arguments.prepare()).await?;
     let simulator = start_simulator(&arguments, total).await?;
     let mut panel = Panel::open(&simulator, &arguments);
     if arguments.nodes > 1 {
@@ -254,17 +260,19 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         ..Options::new(config.clone(), Arc::new(both))
     };
     let node = Node::start(options).await?;
+    let _announced = dev_runs::announce(std::slice::from_ref(&config.data_dir));
     let (sender, seen) = watch::channel(PolledNodes::default());
     if panel.has_bot() {
         // By its socket, because the HTTP port gives way to a bot that wants it.
         let mut local = config.clone();
         local.endpoint = None;
-        let client = ApiClient::new(&local)?;
+        let client = ApiClient::exactly(&local)?;
         tokio::spawn(poll::poll([client].into(), sender));
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
     let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config, true)));
+    let runner = own_bot.clone().map(|bot| CopyRunner::new(bot, &run.node));
     panel.introduce()?;
     introduce(&run, &arguments, &config, log)?;
     let started = panel.bot.clone();
@@ -273,7 +281,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         live::watch(&run, &mut panel, screen, arguments.max_concurrency, &stop, limit).await;
         Box::pin(finish(run, panel, config)).await
     };
-    beside(own_bot, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
+    beside(own_bot, runner, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
 }
 
 /// The configuration of a single node.
@@ -453,7 +461,7 @@ async fn finish(run: DevRun, mut panel: Panel, mut config: Config) -> Result<(),
     run.simulator.stop().await;
     summarise(&truth, &counts, &verdict, ran, drained)?;
     if verdict.is_good() {
-        return panel.conclude(&gateway::conclusion(backlog));
+        return panel.conclude(backlog);
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }

@@ -1,31 +1,32 @@
 //! The panel beside the chat: shows the bot and the nodes, and acts on the buttons that kill and deploy them.
 
 use std::{
-    env,
     net::SocketAddr,
-    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
-use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Arguments;
+use super::{Arguments, gateway::conclusion};
 use crate::app::cli::{
     CommandFailure,
+    dev_runs::cache_file,
     output::{reached, say},
 };
 use crate::app::supervisor::{BotEnd, BotState, SupervisedBot};
-use apolo_base::config::Environment;
 use apolo_base::model::{ShardTotal, shard_for_guild};
-use apolo_ports::api::{BotShardStatus, StatusView};
+use apolo_ports::api::{BacklogView, BotShardStatus, StatusView};
 use apolo_simulator::{ChatLink, Simulator};
 
 /// The names of the bot's buttons. That of a node is `kill-` and its name.
 const KILL_BOT: &str = "kill-bot";
 const DEPLOY_BOT: &str = "deploy-bot";
+
+/// The extension of the file with the commands that the bot in this folder has registered.
+const COMMANDS: &str = "json";
 
 #[derive(Debug)]
 pub(super) struct Panel {
@@ -40,6 +41,8 @@ pub(super) struct Panel {
     is_ready: bool,
     was_ready: bool,
     crashed_at: Option<Instant>,
+    /// How the bot's last process that crashed has ended.
+    last_crash: Option<String>,
     deploy: Option<AbortOnDropHandle<()>>,
 }
 
@@ -56,7 +59,7 @@ impl Panel {
     pub(super) fn open(simulator: &Simulator, arguments: &Arguments) -> Self {
         let words: Vec<_> = arguments.command.iter().map(|it| it.to_string_lossy()).collect();
         let chat = ChatLink::of(simulator);
-        chat.keep_commands_in(&commands_file());
+        chat.keep_commands_in(&cache_file(COMMANDS));
         chat.show(json!({}), !words.is_empty());
         Self {
             chat,
@@ -67,6 +70,7 @@ impl Panel {
             is_ready: false,
             was_ready: false,
             crashed_at: None,
+            last_crash: None,
             deploy: None,
         }
     }
@@ -77,11 +81,14 @@ impl Panel {
 
     pub(super) fn introduce(&self) -> Result<(), CommandFailure> {
         say(format_args!("chat       {} (talk to your bot here)", self.chat.url()))?;
+        let [guild, channel, user, bot] = self.chat.ids();
+        say(format_args!("ids        guild {guild}, its channel {channel}"))?;
+        say(format_args!("           you as its owner {user}, the bot and its application {bot}"))?;
         match self.chat.command_count() {
             0 => Ok(()),
             count => say(format_args!(
                 "commands   {count} of an earlier run, in {}",
-                commands_file().display()
+                cache_file(COMMANDS).display()
             )),
         }
     }
@@ -141,7 +148,9 @@ impl Panel {
         match state {
             Some(BotState::Ready { .. }) => self.is_ready = true,
             Some(BotState::Crashed { status, .. }) => {
-                self.crashed(&format!("the bot has crashed ({status})"))
+                let crash = format!("the bot has crashed ({status})");
+                self.crashed(&crash);
+                self.last_crash = Some(crash);
             }
             _ => {}
         }
@@ -166,22 +175,25 @@ impl Panel {
 
     /// Prints the last line of a run in which the nodes got every event. Fails if the bot never connected, unless it
     /// was a script that only registers commands.
-    pub(super) fn conclude(mut self, conclusion: &str) -> Result<(), CommandFailure> {
+    pub(super) fn conclude(mut self, backlog: BacklogView) -> Result<(), CommandFailure> {
         self.chat.take_warnings().into_iter().try_for_each(say)?;
+        let has_exited = self.bot_state() == Some(BotState::Ended(BotEnd::Exited));
+        let exit = has_exited.then_some("the bot has ended by itself (exit status: 0)");
+        let end = exit.or(self.last_crash.as_deref());
         if !self.has_bot() || self.has_connected {
-            return say(conclusion);
+            return say(conclusion(backlog, end));
         }
-        if self.chat.has_changed_commands()
-            && self.bot_state() == Some(BotState::Ended(BotEnd::Exited))
-        {
+        if self.chat.has_changed_commands() && has_exited {
             let count = self.chat.command_count();
             return say(format_args!(
                 "commands   {count} registered, and kept for the next run in this folder"
             ));
         }
-        Err(CommandFailure::failed("the bot never connected").help(match self.crashed_at {
-            Some(_) => "It has crashed. Its own output above may say why.",
-            None => "Check that it logs in, and that the run is long enough for its start.",
+        Err(CommandFailure::failed("the bot never connected").help(match end {
+            Some(end) => format!("See its output above: {end}."),
+            None => {
+                "Check that it logs in, and that the run is long enough for its start.".to_owned()
+            }
         }))
     }
 }
@@ -210,14 +222,4 @@ async fn deploy(bot: SupervisedBot, chat: ChatLink) {
         Ok(()) => chat.note("ready", "the deploy is done"),
         Err(reason) => chat.note("down", &format!("the deploy has failed: {reason}")),
     }
-}
-
-/// The file with the registered commands of the bot in this folder. It is in the cache, to keep the folder clean.
-fn commands_file() -> PathBuf {
-    let own = Environment::of_process();
-    let home = own.raw("HOME").map(|home| Path::new(home).join(".cache"));
-    let cache = own.raw("XDG_CACHE_HOME").map(PathBuf::from).or(home).unwrap_or_else(env::temp_dir);
-    let folder = env::current_dir().unwrap_or_default();
-    let folder = crc32fast::hash(folder.as_os_str().as_encoded_bytes());
-    cache.join(format!("apolo-commands-{}/{folder:08x}.json", geteuid().as_raw()))
 }

@@ -126,6 +126,10 @@ impl Child {
         Ok(pid)
     }
 
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.dir.join(DATA_DIR)
+    }
+
     /// The process id, if the process is running.
     pub(super) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(process::Child::id)

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::app::cli::{
     CommandFailure,
-    dev::{complaint, gateway::conclusion, verdict::DeliveryVerdict},
+    dev::{complaint, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
 use crate::app::node::LastCall;
@@ -65,7 +65,7 @@ pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), Co
         say(format_args!("           {killed} did not drain in time and were killed"))?;
     }
     if verdict.is_good() {
-        return panel.conclude(&conclusion(backlog));
+        return panel.conclude(backlog);
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }

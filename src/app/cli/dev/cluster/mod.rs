@@ -39,6 +39,7 @@ use crate::app::cli::{
     CommandFailure, ca,
     client::ApiClient,
     configure::configure,
+    dev_runs,
     launch::{beside, caught},
     output::say,
 };
@@ -106,6 +107,7 @@ pub(super) async fn run(
     tokio::spawn(interrupted(stop.clone(), at_once.clone()));
 
     let mut children = plan(arguments, &simulator, root, &config)?;
+    let _announced = dev_runs::announce(&children.iter().map(Child::data_dir).collect::<Vec<_>>());
     let mut clients = Vec::with_capacity(children.len());
     for child in &children {
         let mut config = config.clone();
@@ -189,7 +191,7 @@ async fn live(
         run.watch(stop, limit).await?;
         finish::finish(run, &last_call).await
     };
-    beside(own_bot, &started, stop, guarded(guard, stop, Box::pin(watched))).await
+    beside(own_bot, None, &started, stop, guarded(guard, stop, Box::pin(watched))).await
 }
 
 /// The nodes with their addresses. Creates the certificate authority if needed.

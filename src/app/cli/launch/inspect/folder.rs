@@ -127,6 +127,13 @@ impl BotFolder {
         self.data_file = first.cloned();
     }
 
+    /// The files as they are now, with their sizes.
+    #[cfg(feature = "simulator")]
+    pub(super) fn into_files(mut self) -> impl Iterator<Item = (PathBuf, FileKind, u64)> {
+        self.list();
+        self.files.into_iter().map(|(path, file)| (path, file.kind, file.bytes))
+    }
+
     pub(super) fn forget_changes(&mut self) {
         self.files.values_mut().for_each(|file| file.changes = 0);
         self.data_file = None;

@@ -7,10 +7,12 @@
 //! ```
 //!
 //! These are guesses, so they only warn. `names.rs` says which files are code, and which are data. `written.rs` says
-//! which of them the bot writes.
+//! which of them the bot writes. `real_data.rs` is for the warning of `apolo dev`.
 
 mod folder;
 mod names;
+#[cfg(feature = "simulator")]
+pub(super) mod real_data;
 #[cfg(test)]
 mod tests;
 mod written;

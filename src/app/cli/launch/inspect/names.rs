@@ -61,6 +61,6 @@ pub(super) fn stem<'a>(path: &'a Path, extensions: &str) -> Option<&'a str> {
     is_among(path.extension()?.to_str()?, extensions).then_some(path.file_stem()?.to_str()?)
 }
 
-fn is_among(word: &str, list: &str) -> bool {
+pub(super) fn is_among(word: &str, list: &str) -> bool {
     list.split(' ').any(|it| it == word)
 }

@@ -97,10 +97,11 @@ impl From<SupervisorError> for CommandFailure {
 }
 
 /// Runs `nodes` to their end, and the bot until then, or until its [`Supervisor::last_call`]. If the bot ends for good,
-/// `stop` is cancelled. `started` gets the bot.
+/// `stop` is cancelled. `started` gets the bot, and a `runner` shows it to its node.
 #[cfg(feature = "simulator")]
 pub(in crate::app::cli) async fn beside<T>(
     bot: Option<Supervisor>,
+    runner: Option<crate::app::supervisor::CopyRunner>,
     started: &std::sync::OnceLock<SupervisedBot>,
     stop: &CancellationToken,
     nodes: impl Future<Output = Result<T, CommandFailure>>,
@@ -114,7 +115,7 @@ pub(in crate::app::cli) async fn beside<T>(
     };
     let running = async {
         let _ended = (stop.drop_guard_ref(), holding);
-        // Only the chat deploys, so SIGHUP ends the run.
+        // The chat and `apolo deploy` deploy, so SIGHUP ends the run.
         let hangup = async {
             signals.deploy.notified().await;
             if !is_under_nohup() {
@@ -122,7 +123,13 @@ pub(in crate::app::cli) async fn beside<T>(
             }
         };
         let started = started.get_or_init(|| bot.start(CopyOptions::default()));
-        started.run_until(&bot.last_call.begun, hangup).await
+        // The runner holds the node's store open, so it ends with the bot.
+        let adopt = async move {
+            if let Some(runner) = runner {
+                Box::pin(runner.adopt(started)).await;
+            }
+        };
+        started.run_until(&bot.last_call.begun, async { tokio::join!(hangup, adopt).0 }).await
     };
     let (nodes, bot) = tokio::join!(nodes, Box::pin(running));
     bot?;

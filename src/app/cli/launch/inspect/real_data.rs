@@ -1,0 +1,163 @@
+//! Finds the data that a bot would change under `apolo dev`, where only Discord is simulated. These are guesses, so they
+//! only warn. Values are never shown, because an address may contain a password.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    folder::BotFolder,
+    names::{FileKind, is_among},
+};
+use apolo_base::config::{Environment, dot_env};
+
+/// Databases, as they are called in URLs and in the names of variables.
+const STORES: &str = "db database datasource sql pg postgres postgresql mysql mariadb mssql sqlserver sqlite libsql \
+                      turso jdbc mongo mongodb mongoose redis rediss valkey supabase firebase cassandra neo4j";
+
+/// The words in a variable's name that stand for an address.
+const PLACES: &str =
+    "url uri srv dsn host hostname server addr address endpoint connection conn path file project";
+
+/// Words in the paths of files that the bot only reads, or does not use.
+const NOT_STORED: &str = "example sample template compose license locale locales lang i18n requirements runtime \
+                          nodemon renovate workspace test tests docs";
+
+/// A larger file holds no settings.
+const SETTINGS_BYTES_MAX: u64 = 64 * 1024;
+
+/// The databases and the data files of the bot in a folder. Of the files, the likeliest come first. This blocks.
+pub(in crate::app::cli) fn real_data(
+    folder: &Path,
+    data_dir: PathBuf,
+    environment: &Environment,
+) -> [Vec<String>; 2] {
+    let mut databases = BTreeSet::new();
+    for (file, name, value) in dot_env::assignments(folder, environment) {
+        if names_database(&name, &value)
+            && !file.as_ref().is_some_and(|it| has_word(it, NOT_STORED))
+        {
+            databases.insert(format!("{name} in {}", file.as_deref().unwrap_or("the environment")));
+        }
+    }
+    let mut files = Vec::new();
+    for (path, kind, bytes) in BotFolder::new(folder.into(), data_dir).into_files() {
+        let name = path.to_string_lossy().into_owned();
+        if has_word(&name, NOT_STORED) || name.ends_with("-wal") {
+            continue;
+        }
+        if has_word(&name, "config settings")
+            && bytes <= SETTINGS_BYTES_MAX
+            && fs::read_to_string(folder.join(&path)).is_ok_and(|it| has_address(&it))
+        {
+            databases.insert(format!("an address in {name}"));
+        } else if kind == FileKind::Data(1) {
+            files.push(name);
+        }
+    }
+    files.sort_by_key(|it| {
+        (!has_word(it, STORES), !has_word(it, "data storage"), it.matches('/').count())
+    });
+    [databases.into_iter().collect(), files]
+}
+
+fn names_database(name: &str, value: &str) -> bool {
+    let (name, value) = (name.to_lowercase(), value.to_lowercase());
+    // Names such as `PGHOST` and `mongoURI` have no sign between their words.
+    let is_joined = |word: &str| {
+        STORES.split(' ').filter_map(|it| word.strip_prefix(it)).any(|it| is_among(it, PLACES))
+    };
+    let is_named = words(&name).any(is_joined)
+        || has_word(&name, STORES) && has_word(&name, PLACES)
+        || words(&name).last().is_some_and(|it| is_among(it, STORES));
+    let is_switch =
+        is_among(&value, "true false yes no on off") || value.bytes().all(|it| it.is_ascii_digit());
+    has_address(&value) || is_named && !is_switch
+}
+
+/// Whether the text has a URL such as `mongodb+srv://…`, or a connection string.
+fn has_address(text: &str) -> bool {
+    let mut schemes = text
+        .match_indices("://")
+        .filter_map(|(at, _)| text[..at].rsplit(['"', '\'', '`', ' ', '=']).next());
+    schemes.any(|it| has_word(it, STORES))
+        || text.contains(";database=")
+        || text.contains("dbname=")
+}
+
+fn has_word(text: &str, list: &str) -> bool {
+    words(&text.to_lowercase())
+        .any(|it| is_among(it, list) || is_among(it.trim_end_matches(char::is_numeric), list))
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_alphanumeric())
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn a_database_is_recognised_by_its_address_or_its_name() {
+        for line in [
+            "STORE=postgresql+asyncpg://bot:secret@db.example.org/bot",
+            "CLUSTER=mongodb+srv://cluster0.example.org",
+            "SOURCE=jdbc:mysql://db.example.org/bot",
+            "MAIN=Server=db.example.org;Database=bot",
+            "DATABASE_URL=file:./dev.db",
+            "DATABASE_URL=encrypted:abc",
+            "DB_HOST_PROD=10.0.0.7",
+            "PGHOST=localhost",
+            "mongoURI=anything",
+            "SUPABASE_URL=https://abc.example.org",
+            "BOT_DB=bot.sqlite3",
+        ] {
+            let (name, value) = line.split_once('=').unwrap();
+
+            assert!(names_database(name, value), "{line}");
+        }
+    }
+
+    #[test]
+    fn other_variables_are_no_database() {
+        for line in [
+            "DATABASE_URL=",
+            "DB_PASSWORD=secret",
+            "DB_PORT=5432",
+            "USE_REDIS=true",
+            "TMDB_URL=https://api.example.org/db",
+            "DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/1000/bus",
+            "LAVALINK_HOST=localhost",
+        ] {
+            let (name, value) = line.split_once('=').unwrap();
+
+            assert!(!names_database(name, value), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_folder_shows_its_data_but_no_value_example_or_code() {
+        let folder = TempDir::new().unwrap();
+        let address = "URI=\"mongodb://bot:secret@db.example.org\"\r\n";
+        let names = ".env .env.example config.json bot.js package.json package-lock.json tsconfig.json afk.json \
+                     data/reminders.json locales/en.json node_modules/a/b.json var/bot.sqlite3 var/bot.sqlite3-wal";
+        for path in names.split(' ').map(|it| folder.path().join(it)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, if path.ends_with("tsconfig.json") { "{}" } else { address }).unwrap();
+        }
+        let environment = [("REDIS_HOST", "localhost")].into_iter().collect();
+
+        let [databases, files] = real_data(folder.path(), PathBuf::new(), &environment);
+
+        assert_eq!(
+            databases,
+            ["REDIS_HOST in the environment", "URI in .env", "an address in config.json"]
+        );
+        assert_eq!(files, ["var/bot.sqlite3", "data/reminders.json", "afk.json"]);
+    }
+}
