@@ -7,6 +7,7 @@ use tokio::sync::{oneshot, watch};
 use super::{
     GuildReader, WriterHandle,
     change::table::{DispatchEffect, VolatileChange, effect},
+    members::MemberWork,
     queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
 };
 use apolo_base::model::{Sequence, SessionId, ShardId};
@@ -113,9 +114,17 @@ impl GuildCopy {
     }
 
     /// Keeps [`GuildCopy::written`] at this checkpoint for a moment, until a standby follows. Call it before the first event.
+    /// The copy then also waits for lists of members, until [`GuildReader::end_lists`].
     pub fn await_standby(&self, checkpoint: Sequence) {
         if let Some(open) = &self.open {
             open.push(CopyWork::AwaitStandby { checkpoint, events_max: open.unwritten_max });
+        }
+    }
+
+    /// Call this when a connection has brought all events that Discord repeats.
+    pub fn note_replayed(&self) {
+        if let Some(open) = &self.open {
+            open.push(CopyWork::Members(MemberWork::Replayed));
         }
     }
 

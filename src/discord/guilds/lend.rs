@@ -83,6 +83,8 @@ pub enum CopyUpdate {
         /// The checkpoint that the cluster has committed.
         committed: Sequence,
     },
+    /// There are new lists of members, which the other node may fetch.
+    Lists,
 }
 
 /// Where to send the changes of a copy.
@@ -266,11 +268,20 @@ pub(super) struct Follower {
     waits_since: Option<Instant>,
     /// How far the checkpoint has been allowed to go.
     allowed: Sequence,
+    /// The last offer of lists that it was told of.
+    offered: Option<u64>,
 }
 
 impl Follower {
     pub(super) const fn new(feed: Feed, position: Sequence) -> Self {
-        Self { feed, told: position, acknowledged: None, waits_since: None, allowed: position }
+        Self {
+            feed,
+            told: position,
+            acknowledged: None,
+            waits_since: None,
+            allowed: position,
+            offered: None,
+        }
     }
 
     /// Tells the follower that no more events will come.
@@ -307,6 +318,14 @@ impl Follower {
         let told = self.feed.changes.try_send(CopyUpdate::Position { position, committed });
         self.feed.bell.notify_one();
         told.is_ok()
+    }
+
+    /// Tells the follower of new lists of members. If it is far behind, the next call tries again.
+    pub(super) fn offer_lists(&mut self, offer: u64) {
+        if self.offered != Some(offer) && self.feed.changes.try_send(CopyUpdate::Lists).is_ok() {
+            self.offered = Some(offer);
+            self.feed.bell.notify_one();
+        }
     }
 
     /// Whether the checkpoint waits for the follower. It does if the follower has all guilds, and has not been late for

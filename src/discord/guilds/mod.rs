@@ -90,7 +90,9 @@ pub use file::record::READY;
 pub use filler::GuildFiller;
 pub use joins::RecentJoins;
 pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot, StandbyRoom};
-pub use members::{KeptMember, MemberList, MemberRequest};
+pub use members::{
+    KeptMember, LIST_BATCH_BYTES_MAX, LentLists, ListStatus, MemberList, MemberRequest, WantedLists,
+};
 pub use reader::{GuildReader, Revision};
 
 use apolo_base::log::warn;

@@ -26,7 +26,7 @@ pub(super) struct OpenCopy {
     pub(super) shard: ShardId,
     /// `None` if its file can't be used.
     pub(super) copy: Option<ShardCopy>,
-    /// The member lists. `None` on a standby.
+    /// The member lists. `None` until the copy is opened.
     pub(super) members: Option<MemberLists>,
     /// Empty on a standby.
     pub(super) volatile: VolatileParts,
@@ -86,14 +86,12 @@ impl OpenCopy {
         file: io::Result<ShardCopy>,
         is_given_up: bool,
     ) -> io::Result<()> {
-        if !self.is_standby {
-            let (path, session) = (members::path(folder, self.shard), self.session.clone());
-            let mut members = MemberLists::open(self.shard, path, session, self.taken);
-            if is_given_up {
-                members.clear();
-            }
-            self.members = Some(members);
+        let (path, session) = (members::path(folder, self.shard), self.session.clone());
+        let mut members = MemberLists::open(self.shard, path, session, self.taken, self.is_standby);
+        if is_given_up {
+            members.clear();
         }
+        self.members = Some(members);
         let copy = self.copy.insert(file?);
         self.has_gap = !copy.fits(self.session.as_ref(), self.taken);
         if is_given_up {
@@ -242,6 +240,7 @@ impl OpenCopy {
             | CopyWork::Note { .. }
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
+            | CopyWork::LendLists(..)
             | CopyWork::NoteSets(_)
             | CopyWork::PackChanges
             | CopyWork::Members(_)
@@ -380,6 +379,9 @@ impl OpenCopy {
         if let Some(follower) = &mut self.follower {
             if follower.send_position(now, flushed, committed) {
                 sequence = follower.allows(now, sequence);
+                if let Some(offer) = self.members.as_ref().and_then(|lists| lists.offer(flushed)) {
+                    follower.offer_lists(offer);
+                }
             } else {
                 self.follower.take().into_iter().for_each(Follower::end);
             }

@@ -19,7 +19,7 @@ use super::{
     OpenSets,
     change::table::{DispatchEffect, VolatileChange},
     lend::{GuildRecords, StandbyRequest},
-    members::MemberWork,
+    members::{ListRequest, MemberWork},
     stall::StepTimer,
 };
 use apolo_base::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
@@ -146,6 +146,8 @@ pub(super) enum CopyWork {
     Fill(Fill),
     /// A request of another node about a shard's copy.
     Lend(ShardId, StandbyRequest),
+    /// The same about its lists of members.
+    LendLists(ShardId, ListRequest),
     /// Deletes the files of sets of shards that have been closed.
     NoteSets(OpenSets),
     /// Compresses changes from now on, because all members can read them.
@@ -272,6 +274,7 @@ impl CopyWork {
                 | Self::Ids { .. }
                 | Self::Holds(..)
                 | Self::Members(_)
+                | Self::LendLists(..)
                 | Self::Lend(
                     _,
                     StandbyRequest::Position(_)

@@ -19,7 +19,7 @@ use apolo_consensus::transport::{Protocol, Transport};
 use apolo_discord::guilds::GuildReader;
 
 /// How long a node may take to answer. After that it counts as unreachable.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The longest wait between two frames. The other node may be sending many copies at once.
 const FRAME_WITHIN: Duration = Duration::from_secs(10);

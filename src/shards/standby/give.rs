@@ -52,7 +52,7 @@ const CHANGES_MAX: usize = 16_384;
 
 /// How many bytes of whole copies are sent in a second. The limit leaves room on the network when a node returns and
 /// needs many copies.
-const BYTES_A_SECOND: f64 = 20e6;
+pub(super) const BYTES_A_SECOND: f64 = 20e6;
 
 /// Sends copies to one standby.
 pub(super) struct CopySender {
@@ -145,7 +145,8 @@ impl CopySender {
             }
             // 2. Collect changes and guilds. If there are none, wait.
             standby.fill(&self.guilds, &mut frame).await;
-            if frame.items.is_empty() && standby.spoke.elapsed() < SILENT_MAX {
+            let is_empty = frame.items.is_empty() && frame.new_lists.is_empty();
+            if is_empty && standby.spoke.elapsed() < SILENT_MAX {
                 self.count(&standby);
                 tokio::select! {
                     () = standby.bell.notified() => {}
@@ -158,7 +159,8 @@ impl CopySender {
             }
             // 3. Send them, and wait for the acknowledgement.
             standby.spoke = Instant::now();
-            if let Err(error) = stream.send(&encode(&frame.items), WITHIN).await {
+            if let Err(error) = stream.send(&encode(&(frame.items, frame.new_lists)), WITHIN).await
+            {
                 debug!(node = %self.to, %error, "the standby takes no more changes of guilds");
                 return refusal(stream.receive(WITHIN).await.err());
             }
@@ -304,6 +306,7 @@ impl StandbyStream {
                 Ok(CopyUpdate::Position { position, committed }) => {
                     frame.add(Item::Position { shard, position, committed });
                 }
+                Ok(CopyUpdate::Lists) => frame.new_lists.push(shard),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => is_lost = true,
             }

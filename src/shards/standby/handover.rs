@@ -1,13 +1,13 @@
-//! Keeps a node that stops or leaves until the new owners of its shards have fetched their guilds.
+//! Keeps a node that stops or leaves until the new owners of its shards have fetched their guilds and lists.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::{fetch::ask_reaches, others};
+use super::{fetch::ask_reaches, lists::ask_held, others};
 use apolo_base::model::{NodeId, ShardId};
-use apolo_consensus::state::State;
+use apolo_consensus::state::{Drain, State};
 use apolo_consensus::transport::Transport;
 use apolo_discord::guilds::{CopyPosition, Guilds};
 
@@ -29,7 +29,15 @@ impl CopyHandover {
     /// Waits until no owner in this state needs a copy from this one.
     pub fn wait(&self, state: &State) -> impl Future<Output = ()> + use<> {
         let owners = others(state, self.me).into_iter().map(|owner| {
-            wait_for_owner(self.guilds.clone(), self.transport.clone(), owner, needs(state, owner))
+            let (guilds, transport, needs) =
+                (self.guilds.clone(), self.transport.clone(), needs(state, owner));
+            // An owner that is stopping too will fetch no lists.
+            let stays = state.nodes().get(&owner).is_some_and(|node| node.drain == Drain::No);
+            let shards: Vec<_> = needs.iter().map(|(shard, _)| *shard).filter(|_| stays).collect();
+            async move {
+                wait_for_owner(&guilds, &transport, owner, needs).await;
+                wait_for_lists(&guilds, &transport, owner, shards).await;
+            }
         });
         let owners = join_all(owners.collect::<Vec<_>>());
         async move { drop(timeout(WAIT_MAX, owners).await) }
@@ -46,14 +54,14 @@ fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, CopyPosition)> {
 }
 
 async fn wait_for_owner(
-    guilds: Guilds,
-    transport: Transport,
+    guilds: &Guilds,
+    transport: &Transport,
     owner: NodeId,
     mut needs: Vec<(ShardId, CopyPosition)>,
 ) {
-    while !needs.is_empty() && transport.connected().iter().any(|peer| peer.node == owner) {
+    while !needs.is_empty() && is_connected(transport, owner) {
         let shards = needs.iter().map(|(shard, _)| *shard).collect();
-        let Some(reaches) = ask_reaches(&transport, owner, shards).await else { return };
+        let Some(reaches) = ask_reaches(transport, owner, shards).await else { return };
         for (shard, need) in std::mem::take(&mut needs) {
             let has_it = reaches.iter().any(|(id, reach)| {
                 *id == shard && reach.session == need.session && reach.position >= need.position
@@ -66,4 +74,26 @@ async fn wait_for_owner(
             sleep(ASK_EVERY).await;
         }
     }
+}
+
+/// Waits while an owner may still fetch lists of members that this node has.
+async fn wait_for_lists(
+    guilds: &Guilds,
+    transport: &Transport,
+    owner: NodeId,
+    shards: Vec<ShardId>,
+) {
+    for shard in shards {
+        while is_connected(transport, owner) && guilds.list_status(shard).await.has_lists {
+            match ask_held(transport, owner, shard).await {
+                Some(held) if !held.is_settled => sleep(ASK_EVERY).await,
+                Some(_) => break,
+                None => return,
+            }
+        }
+    }
+}
+
+fn is_connected(transport: &Transport, node: NodeId) -> bool {
+    transport.connected().iter().any(|peer| peer.node == node)
 }

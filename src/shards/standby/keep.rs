@@ -6,17 +6,20 @@ use tokio::sync::watch;
 
 use super::{
     intake::CopyAssembler,
-    message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
+    lists::{self, ListFetcher, ListFollower},
+    message::{
+        CopyRequest, HeldLists, Item, Reaches, ReceivedPositions, decode, decode_keep_frame, encode,
+    },
     sending::{Frame, SendProgress, Sending},
 };
 use apolo_base::log::{debug, info};
 use apolo_base::model::{NodeId, Sequence, ShardId};
 use apolo_consensus::state::State;
 use apolo_consensus::transport::{Peer, Protocol, Stream, StreamRefused, Transport};
-use apolo_discord::guilds::{GuildCopy, Guilds};
+use apolo_discord::guilds::{GuildCopy, Guilds, ListStatus, WantedLists};
 
 /// How long a frame may take to arrive.
-const FRAME_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const FRAME_WITHIN: Duration = Duration::from_secs(10);
 
 /// The longest silence on a stream. An owner sends something at least three times within this time.
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(60);
@@ -30,6 +33,7 @@ struct CopyServer {
     me: NodeId,
     guilds: Guilds,
     states: watch::Receiver<Arc<State>>,
+    lists: ListFetcher,
 }
 
 /// A copy that this node keeps for another one.
@@ -39,6 +43,8 @@ struct KeptCopy {
     position: Sequence,
     /// Whether all guilds have arrived.
     is_complete: bool,
+    /// Fetches the lists of members, once the owner has any.
+    lists: Option<ListFollower>,
 }
 
 impl KeptCopy {
@@ -55,7 +61,7 @@ pub(super) fn serve(
     guilds: Guilds,
     states: watch::Receiver<Arc<State>>,
 ) {
-    let server = CopyServer { me, guilds, states };
+    let server = CopyServer { me, guilds, states, lists: ListFetcher::new(transport.clone()) };
     transport.register(Protocol::Guilds, move |peer: Peer, _: Protocol, stream: Stream| {
         let server = server.clone();
         async move { server.serve(&peer, stream).await }
@@ -74,8 +80,18 @@ impl CopyServer {
             Some(CopyRequest::Fetch(shard)) => self.lend(shard, stream).await,
             Some(CopyRequest::Keep) => {
                 debug!(node = %peer.node, "keeps copies of another node's guilds");
-                self.receive_copies(stream).await;
+                self.receive_copies(peer.node, stream).await;
                 debug!(node = %peer.node, "no longer keeps copies of another node's guilds");
+            }
+            Some(CopyRequest::HaveLists(shard)) => {
+                let ListStatus { has_lists, is_settled } = self.guilds.list_status(shard).await;
+                let answer = encode(&HeldLists { has_lists, is_settled });
+                let _ = stream.send(&answer, FRAME_WITHIN).await;
+                stream.finish();
+            }
+            Some(CopyRequest::FetchLists { shard, since, have }) => {
+                let wanted = WantedLists { since: since.into(), have };
+                lists::send(self.guilds.lend_lists(shard, wanted).await, stream).await;
             }
             None => stream.refuse(StreamRefused::NotServed),
         }
@@ -116,16 +132,22 @@ impl CopyServer {
         let _ = stream.receive(FRAME_WITHIN).await;
     }
 
-    async fn receive_copies(&self, mut stream: Stream) {
+    async fn receive_copies(&self, owner: NodeId, mut stream: Stream) {
         let mut kept = BTreeMap::<ShardId, KeptCopy>::new();
         while let Ok(Some(frame)) = stream.receive(QUIET_MAX).await {
-            let Some(items) = decode::<Vec<Item>>(&frame) else {
+            let Some((items, new_lists)) = decode_keep_frame(&frame) else {
                 return stream.refuse(StreamRefused::Failed);
             };
             let mut taken = BTreeMap::new();
             for item in items {
                 let shard = item.shard();
                 taken.insert(shard, self.take(&mut kept, item).await);
+            }
+            for shard in new_lists {
+                if let Some(KeptCopy { copy, lists, .. }) = kept.get_mut(&shard) {
+                    let follow = || self.lists.clone().follow(owner, shard, copy.reader());
+                    lists.get_or_insert_with(follow).note_offer();
+                }
             }
             let broken = kept.extract_if(.., |_, it| it.is_broken());
             taken.extend(broken.map(|(shard, _)| (shard, None)));
@@ -149,7 +171,13 @@ impl CopyServer {
             let intake = CopyAssembler::new(copy.reader().filler()?);
             kept.insert(
                 shard,
-                KeptCopy { copy, intake, position: reach.position, is_complete: false },
+                KeptCopy {
+                    copy,
+                    intake,
+                    position: reach.position,
+                    is_complete: false,
+                    lists: None,
+                },
             );
         }
         let it = kept.get_mut(&shard)?;

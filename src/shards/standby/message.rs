@@ -17,7 +17,30 @@ pub(super) enum CopyRequest {
     /// Asks for the peer's copy of a shard. The answer is a sequence of [`Item`]s that ends with [`Item::End`].
     Fetch(ShardId),
     /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`ReceivedPositions`].
+    /// After the items, a frame names the shards that have new lists of members. Older versions ignore that.
     Keep,
+    /// Asks what the peer has of a shard's lists of members. The answer is [`HeldLists`].
+    HaveLists(ShardId),
+    /// Asks for the lists that reach `since`, except for those of the guilds `have`. The answer is a sequence of
+    /// [`ListBatch`]es that ends with an empty one.
+    FetchLists { shard: ShardId, since: Reach, have: Vec<GuildId> },
+}
+
+/// A frame of the stream that keeps copies: its items, and the shards that have new lists of members.
+pub(super) type KeepFrame = (Vec<Item>, Vec<ShardId>);
+
+/// What a node has of a shard's lists of members. See [`apolo_discord::guilds::ListStatus`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct HeldLists {
+    pub(super) has_lists: bool,
+    pub(super) is_settled: bool,
+}
+
+/// Announces the records of some lists, which contain all changes up to `up_to`. The next frames are their plain bytes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct ListBatch {
+    pub(super) up_to: Sequence,
+    pub(super) bytes: usize,
 }
 
 /// The complete copies that a node has, and how far they reach.
@@ -85,6 +108,11 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     codec::decode(VERSION, bytes).ok()
 }
 
+/// Decodes a frame of the stream that keeps copies. Older versions send only its items.
+pub(super) fn decode_keep_frame(bytes: &[u8]) -> Option<KeepFrame> {
+    decode(bytes).or_else(|| Some((decode(bytes)?, Vec::new())))
+}
+
 /// Reads any bytes as each of the messages.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
@@ -92,6 +120,8 @@ pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<Reaches>(bytes);
     codec::fuzz::<Item>(bytes);
     codec::fuzz::<ReceivedPositions>(bytes);
+    codec::fuzz::<HeldLists>(bytes);
+    codec::fuzz::<ListBatch>(bytes);
 }
 
 #[cfg(test)]
@@ -114,6 +144,9 @@ mod tests {
         let change = Item::Change { shard, name, sequence: up_to, payload };
         let position = Item::Position { shard, position: up_to, committed: Sequence(2) };
 
+        let fetch_lists =
+            CopyRequest::FetchLists { shard, since: reach.clone(), have: vec![guild] };
+
         let lines = [
             line("have", &CopyRequest::Have(vec![ShardId(1), shard])),
             line("fetch", &CopyRequest::Fetch(shard)),
@@ -126,9 +159,22 @@ mod tests {
             line("position", &vec![position]),
             line("let-go", &vec![Item::LetGo(shard)]),
             line("taken", &vec![(shard, Some(up_to)), (ShardId(1), None)]),
+            line("new-lists", &(vec![Item::End(shard)], vec![shard])),
+            line("have-lists", &CopyRequest::HaveLists(shard)),
+            line("held-lists", &HeldLists { has_lists: true, is_settled: false }),
+            line("fetch-lists", &fetch_lists),
+            line("list-batch", &ListBatch { up_to, bytes: 5 }),
         ];
 
         assert_eq!(lines.concat(), include_str!("../../../tests/data/guilds/messages-v1.txt"));
+    }
+
+    #[test]
+    fn nodes_that_know_no_lists_and_newer_ones_read_each_others_frames() {
+        let items = vec![Item::End(ShardId(3))];
+
+        assert_eq!(decode(&encode(&(&items, vec![ShardId(3)]))), Some(items.clone()));
+        assert_eq!(decode_keep_frame(&encode(&items)), Some((items, Vec::new())));
     }
 
     #[test]

@@ -22,6 +22,8 @@
 //! The checkpoint waits at most half a second for a standby that follows. A new owner's first wait also ends after
 //! 1,024 events, or half of Discord's buffer. Changes that arrive during a fetch are applied on top of the fetched
 //! guilds.
+//!
+//! Lists of members follow the same changes, but the lists themselves are fetched on other streams (`lists`).
 
 mod choose;
 mod fetch;
@@ -29,6 +31,7 @@ mod give;
 mod handover;
 mod intake;
 mod keep;
+mod lists;
 mod message;
 mod sending;
 
@@ -57,6 +60,7 @@ use apolo_discord::guilds::{GuildReader, Guilds};
 use choose::standby;
 use fetch::CopyFetcher;
 use give::CopySender;
+use lists::ListFetcher;
 
 /// How many copies are fetched at the same time. Two are enough, because a copy takes a fraction of a second, and there
 /// are only a few streams between two nodes.
@@ -72,6 +76,7 @@ pub(crate) struct Copies {
     bots: runtime::Handle,
     standbys: BTreeMap<NodeId, Standby>,
     fetches: Arc<Semaphore>,
+    lists: ListFetcher,
 }
 
 /// Another node that keeps copies for this one.
@@ -94,7 +99,8 @@ impl Copies {
     ) -> Self {
         keep::serve(&transport, me, guilds.clone(), states.clone());
         let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
-        Self { me, guilds, transport, states, bots, standbys: BTreeMap::new(), fetches }
+        let lists = ListFetcher::new(transport.clone());
+        Self { me, guilds, transport, states, bots, standbys: BTreeMap::new(), fetches, lists }
     }
 
     /// Chooses a standby for each shard that runs here.
@@ -156,6 +162,13 @@ impl Copies {
         let turns = Arc::clone(&self.fetches);
         let fetcher = CopyFetcher { me, transport, states, shard, session, guilds, turns };
         AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
+    }
+
+    /// Fetches the lists of members of a shard that has started here, if it has come from another node.
+    pub(crate) fn fetch_lists(&self, shard: ShardId, guilds: GuildReader) -> AbortOnDropHandle<()> {
+        let (me, states) = (self.me, self.states.clone());
+        let nodes = move || others(&states.borrow(), me);
+        AbortOnDropHandle::new(self.bots.spawn(self.lists.clone().after_move(shard, guilds, nodes)))
     }
 
     /// For the end of this node.

@@ -15,6 +15,8 @@ pub(super) const PART_MAX: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     pub(super) items: Vec<Item>,
+    /// The shards that have new lists of members.
+    pub(super) new_lists: Vec<ShardId>,
     pub(super) bytes: usize,
 }
 

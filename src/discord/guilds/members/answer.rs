@@ -95,7 +95,7 @@ impl GuildReader {
                 Some(nonce) if request.is_for_all() => {
                     self.members_or_expect(request.guild, nonce).await
                 }
-                _ => self.members(request.guild, Sequence(u64::MAX)).await,
+                _ => self.requested_members(request.guild, None).await,
             };
             let Some(list) = list else { return false };
             let (asked, chunks) = (request.clone(), chunks.clone());

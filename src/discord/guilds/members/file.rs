@@ -16,15 +16,19 @@ use super::{
     block::{self, MemberChange, Members},
     list::MemberList,
 };
-use crate::guilds::file::{
-    RecordFile, RecordReader,
-    index::{FoldLimits, Index, IndexEntry},
-    pack::{pack, unpack},
-    record::{READY, RecordHead, RecordKind},
+use crate::guilds::{
+    file::{
+        RecordFile, RecordReader,
+        index::{FoldLimits, Index, IndexEntry},
+        pack::{pack, unpack},
+        record::{READY, RecordHead, RecordKind},
+    },
+    lend::first_record,
 };
 use apolo_base::model::{GuildId, Sequence, SessionId};
 
-/// The version of the record bodies. Files of other versions are replaced.
+/// The version of the record bodies. Files of other versions are replaced. Nodes also send each other these bodies, so
+/// a new version needs a new request between them.
 const VERSION: u8 = 1;
 
 /// The average number of members in a block. This is about 200 KB of JSON, which takes a millisecond to read and
@@ -76,6 +80,44 @@ struct ListState {
     blocks: u32,
     /// The event that completed the list.
     complete: Option<Sequence>,
+}
+
+/// A complete list from another node.
+#[derive(Debug)]
+pub(super) struct ArrivedList<'a> {
+    pub(super) guild: GuildId,
+    state: ListState,
+    /// Each with the number of its block.
+    records: Vec<(u32, RecordHead, &'a [u8])>,
+}
+
+impl<'a> ArrivedList<'a> {
+    /// Splits records into their lists. `None` if one is damaged, or lacks a block.
+    pub(super) fn split(mut records: &'a [u8]) -> Option<Vec<Self>> {
+        let mut lists: Vec<Self> = Vec::new();
+        while !records.is_empty() {
+            let (head, body, rest) = first_record(records)?;
+            let number = u32::from_le_bytes(*body.first_chunk()?);
+            records = rest;
+            if head.kind == RecordKind::Guild && (1..=BLOCKS_MAX).contains(&number) {
+                let state = ListState { blocks: number, complete: Some(head.sequence) };
+                lists.push(Self { guild: head.guild, state, records: Vec::new() });
+                continue;
+            }
+            let list = lists.last_mut().filter(|list| list.guild == head.guild)?;
+            let is_in_place = match head.kind {
+                RecordKind::Folded => number == list.blocks(),
+                RecordKind::Change => Some(number) == list.blocks().checked_sub(1),
+                _ => false,
+            };
+            is_in_place.then(|| list.records.push((number, head, body)))?;
+        }
+        lists.iter().all(|list| list.blocks() == list.state.blocks).then_some(lists)
+    }
+
+    fn blocks(&self) -> u32 {
+        self.records.last().map_or(0, |(block, ..)| block + 1)
+    }
 }
 
 impl MemberFile {
@@ -211,6 +253,21 @@ impl MemberFile {
         self.note(guild, list, sequence)
     }
 
+    /// Adds a list from another node, in place of an incomplete one.
+    pub(super) fn insert(&mut self, list: &ArrivedList<'_>) -> io::Result<()> {
+        let ArrivedList { guild, state, .. } = *list;
+        self.forget(guild)?;
+        self.note(guild, state, state.complete.unwrap_or_default())?;
+        list.records.iter().try_for_each(|&(block, head, body)| {
+            self.add(head.kind, BlockId { guild, block }, head.sequence, &[body])
+        })
+    }
+
+    /// Whether a guild has a complete list.
+    pub(super) fn has(&self, guild: GuildId) -> bool {
+        self.lists.get(&guild).is_some_and(|list| list.complete.is_some())
+    }
+
     /// Takes an event about one member, or about all members if there is no `user`.
     pub(super) fn change(
         &mut self,
@@ -220,7 +277,7 @@ impl MemberFile {
         user: Option<u64>,
         data: &str,
     ) -> io::Result<()> {
-        let Some(ListState { blocks, .. }) = self.lists.get(&guild).copied() else {
+        let Some(ListState { blocks, complete }) = self.lists.get(&guild).copied() else {
             return Ok(());
         };
         let concerned = match user {
@@ -228,7 +285,13 @@ impl MemberFile {
             None => (0..blocks).collect(),
         };
         for block in concerned {
-            self.add_change(BlockId { guild, block }, sequence, change, data)?;
+            let id = BlockId { guild, block };
+            // A list from another node may contain the event already. Changes that came before a list's first chunk
+            // have that chunk's sequence.
+            let newest = self.index.newest(id).unwrap_or_default();
+            if sequence > newest || sequence == newest && complete.is_none() {
+                self.add_change(id, sequence, change, data)?;
+            }
         }
         Ok(())
     }
@@ -255,14 +318,13 @@ impl MemberFile {
         guild: GuildId,
         before: Sequence,
     ) -> io::Result<Option<MemberList>> {
-        let is_complete = |list: &&ListState| list.complete.is_some_and(|at| at < before);
-        let Some(list) = self.lists.get(&guild).filter(is_complete) else { return Ok(None) };
-        let blocks = 0..list.blocks;
-        let blocks = blocks
+        let Some(list) = self.lists.get(&guild) else { return Ok(None) };
+        let Some(complete) = list.complete.filter(|at| *at < before) else { return Ok(None) };
+        let blocks = (0..list.blocks)
             .map(|block| self.index.before(BlockId { guild, block }, before).into())
             .collect();
         self.file.flush()?;
-        Ok(Some(MemberList::new(self.file.reader(), blocks)))
+        Ok(Some(MemberList::new(self.file.reader(), blocks, complete)))
     }
 
     fn note(&mut self, guild: GuildId, list: ListState, sequence: Sequence) -> io::Result<()> {
@@ -297,10 +359,13 @@ impl MemberFile {
     /// Passes everything to the kernel, and notes that all events up to `position` were taken. After a restart, records
     /// after the last such note are ignored.
     pub(super) fn flush(&mut self, position: Sequence) -> io::Result<()> {
-        if position > self.noted {
-            self.file.note_position(position)?;
-            self.noted = position;
-        }
+        if position > self.noted { self.seal(position) } else { self.file.flush() }
+    }
+
+    /// Like [`Self::flush`], but the records so far count after a restart even if no event has come since the last note.
+    pub(super) fn seal(&mut self, position: Sequence) -> io::Result<()> {
+        self.file.note_position(position)?;
+        self.noted = position;
         self.file.flush()
     }
 
@@ -412,8 +477,13 @@ fn add_list(
     sequence: Sequence,
 ) -> io::Result<()> {
     let head = RecordHead { kind: RecordKind::Guild, is_last: false, sequence, guild };
-    let is_complete = u8::from(list.complete.is_some());
-    file.add(head, &[&list.blocks.to_le_bytes(), &[is_complete]]).map(drop)
+    file.add(head, &[&list_body(list.blocks, list.complete.is_some())]).map(drop)
+}
+
+/// The body of a list's own record.
+pub(super) fn list_body(blocks: u32, is_complete: bool) -> [u8; 5] {
+    let [a, b, c, d] = blocks.to_le_bytes();
+    [a, b, c, d, u8::from(is_complete)]
 }
 
 #[cfg(test)]

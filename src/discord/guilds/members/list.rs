@@ -4,15 +4,20 @@ use std::io;
 
 use super::{
     block::{self, Members},
-    file::members,
+    file::{list_body, members},
 };
 use crate::guilds::{
     change::{
         fold::text,
         json::{JsonNode, elements, field},
     },
-    file::{RecordReader, index::IndexEntry},
+    file::{
+        RecordReader,
+        index::IndexEntry,
+        record::{self, RecordHead, RecordKind},
+    },
 };
+use apolo_base::model::{GuildId, Sequence};
 
 /// All members of a guild as they were at one moment. They are read from the disk in blocks. This may happen on any
 /// thread and take any time, while the copy continues.
@@ -20,11 +25,33 @@ use crate::guilds::{
 pub struct MemberList {
     file: RecordReader,
     blocks: Vec<Box<[IndexEntry]>>,
+    /// The event that completed the list.
+    complete: Sequence,
 }
 
 impl MemberList {
-    pub(super) const fn new(file: RecordReader, blocks: Vec<Box<[IndexEntry]>>) -> Self {
-        Self { file, blocks }
+    pub(super) const fn new(
+        file: RecordReader,
+        blocks: Vec<Box<[IndexEntry]>>,
+        complete: Sequence,
+    ) -> Self {
+        Self { file, blocks, complete }
+    }
+
+    /// The size of the records of all blocks.
+    pub(super) fn bytes(&self) -> u64 {
+        self.blocks.iter().flatten().map(|entry| entry.place.bytes()).sum()
+    }
+
+    /// Reads the list's records, for another node.
+    pub(super) fn records(&self, guild: GuildId) -> io::Result<Vec<u8>> {
+        let head = |kind, sequence| RecordHead { kind, is_last: false, sequence, guild };
+        let (mut records, body) = (Vec::new(), list_body(self.blocks.len() as u32, true));
+        record::encode(&mut records, head(RecordKind::Guild, self.complete), &[&body]);
+        for IndexEntry { sequence, place } in self.blocks.iter().flatten() {
+            record::encode(&mut records, head(place.kind, *sequence), &[&self.file.read(*place)?]);
+        }
+        Ok(records)
     }
 
     /// The number of blocks. Each has some hundred members, or none.

@@ -1,20 +1,25 @@
 //! The member lists of one shard: takes events and requests, and returns lists. It is only used on the writer's thread.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fs, io,
     path::PathBuf,
+    sync::Arc,
+    time::Duration,
 };
 
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
+    arrival::{KeptEvent, ListArrival},
     block::{self, MemberChange},
-    file::MemberFile,
+    file::{ArrivedList, MemberFile},
     gather::{Chunk, PartialAnswer},
+    lend::{LentLists, WantedLists},
     list::MemberList,
 };
 use crate::guilds::{
+    CopyPosition,
     change::{
         json::checked_data,
         table::{Change, DispatchEffect},
@@ -29,6 +34,12 @@ use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 /// The number of members in each chunk, except for the last one of an answer (Gateway docs, "Guild Members Chunk").
 const CHUNK: usize = 1_000;
 
+/// How long a bot's request waits after a move. Lists usually arrive within a second, and an entry node waits for 10 s.
+const REQUEST_WAITS_MAX: Duration = Duration::from_secs(5);
+
+/// How long a standby keeps a file that is behind its new owner. That owner may still have to fetch the lists from it.
+const BEHIND_KEPT: Duration = Duration::from_secs(60);
+
 /// A request to the member lists.
 pub(in crate::guilds) enum MemberWork {
     /// Asks for a guild's members before an event. If they are not known, the caller will request them from Discord
@@ -39,8 +50,28 @@ pub(in crate::guilds) enum MemberWork {
         nonce: Option<Box<str>>,
         answer: oneshot::Sender<Option<MemberList>>,
     },
+    /// The same for a bot's request of the current members, which may wait after a move.
+    Request { guild: GuildId, nonce: Option<Box<str>>, answer: oneshot::Sender<Option<MemberList>> },
     /// Drops a list, because it can't be read.
     Forget(GuildId),
+    /// Asks which lists to fetch from another node.
+    Want(oneshot::Sender<Option<WantedLists>>),
+    /// Lists from another node, with all changes up to `up_to`. The answer says whether more of them can be used.
+    Add { up_to: Sequence, records: Vec<u8>, answer: oneshot::Sender<bool> },
+    /// No more lists are on their way.
+    EndArrival,
+    /// Discord has repeated all events since the checkpoint.
+    Replayed,
+}
+
+/// A bot's request that is not answered yet. Each caller has one at a time.
+#[derive(Debug)]
+struct WaitingRequest {
+    guild: GuildId,
+    nonce: Option<Box<str>>,
+    answer: oneshot::Sender<Option<MemberList>>,
+    has_room: bool,
+    until: Instant,
 }
 
 /// The member lists of a shard. If their file can't be written or read, there are no lists, but nothing else is lost.
@@ -56,6 +87,16 @@ pub(in crate::guilds) struct MemberLists {
     file: Option<MemberFile>,
     /// The lists that Discord is currently sending.
     gathers: BTreeMap<GuildId, PartialAnswer>,
+    is_standby: bool,
+    /// Set while lists may come from another node.
+    arrival: Option<ListArrival>,
+    /// Set from a move until Discord's replay has ended. A bot may have had events that the lists still lack.
+    is_replaying: bool,
+    waiting: Vec<WaitingRequest>,
+    /// Grows whenever there is a new complete list.
+    additions: u64,
+    /// When to delete the file that a standby has found, if that is too old to continue.
+    behind_until: Option<Instant>,
 }
 
 impl MemberLists {
@@ -65,26 +106,42 @@ impl MemberLists {
         path: PathBuf,
         session: Option<SessionId>,
         checkpoint: Sequence,
+        is_standby: bool,
     ) -> Self {
-        let (position, committed) = (checkpoint, checkpoint);
-        let (file, gathers) = (None, BTreeMap::new());
-        let mut lists = Self { shard, path, session, position, committed, file, gathers };
+        // A standby is told later what is committed.
+        let committed = if is_standby { Sequence::default() } else { checkpoint };
+        let mut lists = Self {
+            shard,
+            path,
+            session,
+            position: checkpoint,
+            committed,
+            file: None,
+            gathers: BTreeMap::new(),
+            is_standby,
+            arrival: None,
+            is_replaying: false,
+            waiting: Vec::new(),
+            additions: 0,
+            behind_until: None,
+        };
         let session = lists.session.as_ref();
         let opened = session.map_or(Ok(None), |it| MemberFile::open(&lists.path, it, checkpoint));
         match lists.checked(opened).flatten() {
             Some(file) => {
                 lists.position = file.reaches();
                 lists.file = Some(file);
-                lists.commit(checkpoint);
+                lists.commit(committed);
             }
+            None if is_standby => lists.behind_until = Some(Instant::now() + BEHIND_KEPT),
             None => lists.clear(),
         }
         lists
     }
 
-    /// Drops all lists.
+    /// Drops all lists. Requests that wait go to Discord.
     pub(in crate::guilds) fn clear(&mut self) {
-        (self.file, self.gathers) = (None, BTreeMap::new());
+        (self.file, self.gathers, self.waiting) = (None, BTreeMap::new(), Vec::new());
         let _ = fs::remove_file(&self.path);
     }
 
@@ -95,12 +152,19 @@ impl MemberLists {
             self.clear();
         }
         (self.session, self.position, self.committed) = (session, position, position);
+        self.arrival = self.arrival.take().map(|_| ListArrival::new(position));
     }
 
     /// Applies the work on a copy to the lists.
     pub(in crate::guilds) fn follow(&mut self, work: &CopyWork) {
         match work {
-            CopyWork::Begin(session) => self.begin(Some(session.clone()), Sequence::default()),
+            CopyWork::AwaitStandby { .. } => {
+                (self.arrival, self.is_replaying) = (Some(ListArrival::new(self.position)), true);
+            }
+            CopyWork::Begin(session) => {
+                (self.arrival, self.is_replaying) = (None, false);
+                self.begin(Some(session.clone()), Sequence::default());
+            }
             CopyWork::Miss(sequence) => self.begin(self.session.clone(), *sequence),
             CopyWork::Omit(last) if self.position < *last => {
                 self.begin(self.session.clone(), *last)
@@ -113,11 +177,21 @@ impl MemberLists {
     }
 
     /// Takes an event. Nothing changes if it was taken before.
-    fn take(&mut self, effect: DispatchEffect, sequence: Sequence, payload: &str) {
+    fn take(&mut self, effect: DispatchEffect, sequence: Sequence, payload: &Arc<String>) {
         if sequence <= self.position {
             return;
         }
         self.position = sequence;
+        if let Some(arrival) = &mut self.arrival
+            && let Some(key) = guild_field(effect)
+        {
+            let guild = checked_data(payload).and_then(|data| id(data, key));
+            arrival.keep(KeptEvent { effect, sequence, guild, payload: Arc::clone(payload) });
+        }
+        self.apply(effect, sequence, payload);
+    }
+
+    fn apply(&mut self, effect: DispatchEffect, sequence: Sequence, payload: &str) {
         if self.file.is_none() && self.gathers.is_empty() {
             return;
         }
@@ -167,19 +241,13 @@ impl MemberLists {
         if gather.get().is_complete(&chunk) {
             gather.remove();
             file.complete(guild, sequence)?;
+            self.additions += 1;
         }
         Ok(())
     }
 
     fn change(&mut self, sequence: Sequence, change: Change, data: &str) -> io::Result<()> {
-        let change = match change {
-            Change::MemberAdd => MemberChange::Add,
-            Change::MemberUpdate => MemberChange::Update,
-            Change::MemberRemove => MemberChange::Remove,
-            Change::RoleDelete => MemberChange::RoleDelete,
-            Change::UserUpdate => MemberChange::OwnUser,
-            _ => return Ok(()),
-        };
+        let Some(change) = member_change(change) else { return Ok(()) };
         if change == MemberChange::OwnUser {
             let (Some(own), Some(file)) = (id(data, "id"), &mut self.file) else { return Ok(()) };
             let user = Some(own.0);
@@ -209,28 +277,132 @@ impl MemberLists {
 
     /// Handles a request. Without `has_room`, no new list is started.
     pub(in crate::guilds) fn work(&mut self, work: MemberWork, has_room: bool) {
-        let done = match work {
+        match work {
             MemberWork::Forget(guild) => {
                 // Other lists may be damaged too.
                 let mut unlimited = u64::MAX;
                 self.begin_check();
                 self.check(&mut unlimited);
-                self.forget(guild)
+                let forgotten = self.forget(guild);
+                self.checked(forgotten);
             }
             MemberWork::Ask { guild, before, nonce, answer } => {
-                let list = self.file.as_mut().map_or(Ok(None), |file| file.list(guild, before));
-                let list = self.checked(list).flatten();
-                if list.is_none()
-                    && has_room
-                    && let Some(nonce) = nonce
-                {
-                    self.expect(guild, &nonce);
-                }
-                let _ = answer.send(list);
-                Ok(())
+                let _ = answer.send(self.list(guild, before, nonce.filter(|_| has_room)));
             }
+            MemberWork::Request { guild, nonce, answer } => {
+                let until = Instant::now() + REQUEST_WAITS_MAX;
+                self.waiting.push(WaitingRequest { guild, nonce, answer, has_room, until });
+            }
+            MemberWork::Want(answer) => drop(answer.send(has_room.then(|| self.want()).flatten())),
+            MemberWork::Add { up_to, records, answer } => {
+                let added = if has_room { self.add(up_to, &records) } else { Ok(false) };
+                let _ = answer.send(self.checked(added).unwrap_or_default());
+            }
+            MemberWork::EndArrival => self.arrival = None,
+            MemberWork::Replayed => self.is_replaying = false,
+        }
+        self.answer_requests();
+    }
+
+    /// A list as it was before an event. If there is none, Discord's answer with the `nonce` is expected.
+    fn list(
+        &mut self,
+        guild: GuildId,
+        before: Sequence,
+        nonce: Option<Box<str>>,
+    ) -> Option<MemberList> {
+        let list = self.file.as_mut().map_or(Ok(None), |file| file.list(guild, before));
+        let list = self.checked(list).flatten();
+        if let (None, Some(nonce)) = (&list, nonce) {
+            self.expect(guild, &nonce);
+        }
+        list
+    }
+
+    /// Answers the requests that need not wait, or may not wait any longer.
+    fn answer_requests(&mut self) {
+        for request in std::mem::take(&mut self.waiting) {
+            let is_behind = self.has(request.guild) && self.is_replaying;
+            let may_come = !self.has(request.guild) && self.arrival.is_some() && request.has_room;
+            if (is_behind || may_come) && Instant::now() < request.until {
+                self.waiting.push(request);
+            } else if !is_behind {
+                let nonce = request.nonce.filter(|_| request.has_room);
+                let _ = request.answer.send(self.list(request.guild, Sequence(u64::MAX), nonce));
+            }
+        }
+    }
+
+    fn has(&self, guild: GuildId) -> bool {
+        self.file.as_ref().is_some_and(|file| file.has(guild))
+    }
+
+    /// The lists that can be used. An owner takes lists only after a move, and a standby whenever it asks.
+    fn want(&mut self) -> Option<WantedLists> {
+        if self.is_standby {
+            self.arrival = Some(ListArrival::new(self.position));
+        }
+        let (session, position) = (self.session.clone()?, self.arrival.as_ref()?.since);
+        let guilds = self.file.iter().flat_map(MemberFile::guilds);
+        let have = guilds.filter(|guild| self.has(*guild)).collect();
+        Some(WantedLists { since: CopyPosition { session, position }, have })
+    }
+
+    /// Adds lists from another node, and applies the events that they lack. Returns `false` if they can't be used.
+    fn add(&mut self, up_to: Sequence, records: &[u8]) -> io::Result<bool> {
+        let arrival = self.arrival.as_ref().filter(|arrival| arrival.since <= up_to);
+        let (Some(arrival), Some(session), Some(lists)) =
+            (arrival, &self.session, ArrivedList::split(records))
+        else {
+            return Ok(false);
         };
-        self.checked(done);
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(MemberFile::create(&self.path, session)?),
+        };
+        let mut added = BTreeSet::new();
+        for list in &lists {
+            if !file.has(list.guild) {
+                file.insert(list)?;
+                self.gathers.remove(&list.guild);
+                added.insert(list.guild);
+            }
+        }
+        let is_lacked = |event: &&KeptEvent| {
+            event.sequence > up_to && event.guild.is_none_or(|guild| added.contains(&guild))
+        };
+        let lacked: Vec<_> = arrival.events.iter().filter(is_lacked).cloned().collect();
+        for event in lacked {
+            self.apply(event.effect, event.sequence, &event.payload);
+        }
+        self.additions += 1;
+        self.file.as_mut().map_or(Ok(()), |file| file.seal(self.position))?;
+        Ok(true)
+    }
+
+    pub(super) const fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Whether the shard runs here, and waits for no more lists.
+    pub(super) const fn is_settled(&self) -> bool {
+        !self.is_standby && self.arrival.is_none()
+    }
+
+    /// The lists that another node wants, if they reach far enough.
+    pub(super) fn lend(&mut self, wanted: &WantedLists) -> Option<LentLists> {
+        let CopyPosition { session, position } = &wanted.since;
+        let fits = self.session.as_ref() == Some(session) && self.position >= *position;
+        let file = self.file.as_mut().filter(|_| fits)?;
+        let lent = file.seal(self.position).and_then(|()| LentLists::of(file, &wanted.have));
+        self.checked(lent)
+    }
+
+    /// A number that changes when there are new lists for a standby whose guilds reach `position`. `None` if there are
+    /// none, or while more are on their way: the standby would replace the file that they may come from.
+    pub(in crate::guilds) fn offer(&self, position: Sequence) -> Option<u64> {
+        let is_ready = self.has_file() && self.is_settled() && self.position >= position;
+        is_ready.then_some(self.additions)
     }
 
     /// Notes that the bot requests all members of a guild from Discord. If an answer is already arriving, it is kept,
@@ -257,6 +429,7 @@ impl MemberLists {
         let position = self.position;
         let flushed = self.file.as_mut().map_or(Ok(()), |file| file.flush(position));
         self.checked(flushed);
+        self.answer_requests();
     }
 
     /// Does a part of the cleanup. Returns whether there is more.
@@ -266,6 +439,9 @@ impl MemberLists {
         for guild in late.map(|(guild, _)| *guild).collect::<Vec<_>>() {
             let forgotten = self.forget(guild);
             self.checked(forgotten);
+        }
+        if self.behind_until.take_if(|until| now >= *until).is_some() && self.file.is_none() {
+            self.clear();
         }
         let Some(file) = &mut self.file else { return false };
         if file.is_empty() {
@@ -326,5 +502,26 @@ impl MemberLists {
             self.clear();
         })
         .ok()
+    }
+}
+
+/// What an event does to the members of a guild, if anything.
+const fn member_change(change: Change) -> Option<MemberChange> {
+    Some(match change {
+        Change::MemberAdd => MemberChange::Add,
+        Change::MemberUpdate => MemberChange::Update,
+        Change::MemberRemove => MemberChange::Remove,
+        Change::RoleDelete => MemberChange::RoleDelete,
+        Change::UserUpdate => MemberChange::OwnUser,
+        _ => return None,
+    })
+}
+
+/// The field that names the guild, in an event that changes or drops complete lists.
+fn guild_field(effect: DispatchEffect) -> Option<&'static str> {
+    match effect {
+        DispatchEffect::Create | DispatchEffect::Delete => Some("id"),
+        DispatchEffect::Part(change) => member_change(change).map(|_| "guild_id"),
+        _ => None,
     }
 }

@@ -16,14 +16,18 @@
 //!    └──▶ MemberList: read in blocks, not on the writer's thread
 //! ```
 //!
-//! Lists are not sent to other nodes, and a standby has none.
+//! **Lists move with their shard.** A standby applies the events that it gets for the guilds to its lists too. A list
+//! from another node (`lend`) says up to which event it reaches. The events since then are applied on top (`arrival`).
+//! If they are not all known, the list is refused.
 
 mod answer;
+mod arrival;
 mod block;
 mod file;
 #[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 mod gather;
+mod lend;
 mod list;
 mod lists;
 mod request;
@@ -32,7 +36,11 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use tokio::sync::oneshot;
+
 pub use answer::KeptMember;
+pub(super) use lend::ListRequest;
+pub use lend::{LIST_BATCH_BYTES_MAX, LentLists, ListStatus, WantedLists};
 pub use list::MemberList;
 pub(super) use lists::{MemberLists, MemberWork};
 pub use request::MemberRequest;
@@ -44,6 +52,9 @@ use apolo_base::model::{GuildId, Sequence, ShardId};
 /// The files can be half as large again. In memory, there are 32 bytes for every 30 KB, and for every change that is
 /// not folded yet.
 pub(super) const BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// A standby takes more lists only below this size of all lists, so that it rarely has to drop them again.
+pub(super) const STANDBY_BYTES_MAX: u64 = BYTES_MAX / 8 * 7;
 
 /// The end of the name of a file with member lists. Older versions delete such files when they start.
 const SUFFIX: &str = "-members";
@@ -62,13 +73,19 @@ impl GuildReader {
     /// Returns all members of a guild as they were before the event `before`, if the node knows them. See
     /// [`GuildReader::guild`].
     pub async fn members(&self, guild: GuildId, before: Sequence) -> Option<MemberList> {
-        self.ask_members(guild, before, None).await
+        self.ask_members(|answer| MemberWork::Ask { guild, before, nonce: None, answer }).await
     }
 
     /// Returns the current members of a guild. If the node does not know them, the caller has to request them from
     /// Discord with this `nonce`, which is JSON. The answer is then kept.
     pub async fn members_or_expect(&self, guild: GuildId, nonce: &str) -> Option<MemberList> {
-        self.ask_members(guild, Sequence(u64::MAX), Some(nonce.into())).await
+        self.requested_members(guild, Some(nonce)).await
+    }
+
+    /// The current members of a guild, for a bot's request. After a move, it waits briefly for the list.
+    async fn requested_members(&self, guild: GuildId, nonce: Option<&str>) -> Option<MemberList> {
+        let nonce = nonce.map(Into::into);
+        self.ask_members(|answer| MemberWork::Request { guild, nonce, answer }).await
     }
 
     /// Drops a list, because it can't be read.
@@ -78,11 +95,9 @@ impl GuildReader {
 
     async fn ask_members(
         &self,
-        guild: GuildId,
-        before: Sequence,
-        nonce: Option<Box<str>>,
+        work: impl FnOnce(oneshot::Sender<Option<MemberList>>) -> MemberWork,
     ) -> Option<MemberList> {
-        let ask = |answer| CopyWork::Members(MemberWork::Ask { guild, before, nonce, answer });
+        let ask = |answer| CopyWork::Members(work(answer));
         tokio::select! {
             biased;
             // A handler may be waiting for the members, and Discord has them too.

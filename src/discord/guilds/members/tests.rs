@@ -1,13 +1,13 @@
 //! Tests random events and requests against a simple model: JSON values in a map.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{collections::BTreeMap, fs, mem, path::PathBuf, time::Duration};
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::{MemberList, MemberLists, MemberWork, path};
+use super::{LentLists, ListRequest, MemberList, MemberLists, MemberWork, path};
 use crate::guilds::{change::table::effect, queue::CopyWork};
 use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
@@ -51,6 +51,8 @@ enum Step {
     Rewrite,
     /// The process is killed, and Discord repeats the events above the checkpoint.
     Restart,
+    /// The shard moves. Its lists arrive after this part of the replay, or else after all of it and these steps.
+    Move(u8, Vec<Self>),
     Session,
 }
 
@@ -64,6 +66,8 @@ fn step() -> impl Strategy<Value = Step> {
     let between = prop::collection::vec(change.clone(), 0..8);
     prop_oneof![
         20 => change,
+        2 => any::<u8>().prop_map(|part| Step::Move(part, Vec::new())),
+        2 => between.clone().prop_map(|between| Step::Move(u8::MAX, between)),
         4 => (any::<(u8, u8)>(), between).prop_map(|((a, b), between)| Step::Request(a, b, between)),
         1 => any::<u8>().prop_map(Step::Create),
         3 => any::<u8>().prop_map(Step::Commit),
@@ -86,7 +90,7 @@ fn guild_of(guild: u8) -> u64 {
 impl Scene {
     fn new() -> Self {
         let folder = TempDir::new().unwrap();
-        let lists = MemberLists::open(SHARD, path(folder.path(), SHARD), None, Sequence(0));
+        let lists = MemberLists::open(SHARD, path(folder.path(), SHARD), None, Sequence(0), false);
         let session = String::new();
         let (model, sent) = (Model::default(), Vec::new());
         let mut scene = Self { folder, lists, session, model, sent, sequence: 0, committed: 0 };
@@ -146,6 +150,49 @@ impl Scene {
                 model.known.insert(guild, is_last);
             });
         }
+    }
+
+    /// Starts the shard at its checkpoint on a node without lists. Returns the old node's folder.
+    fn leave(&mut self) -> TempDir {
+        self.lists.flush();
+        let old = mem::replace(&mut self.folder, TempDir::new().unwrap());
+        let (session, checkpoint) = (SessionId(self.session.clone()), Sequence(self.committed));
+        self.lists = MemberLists::open(SHARD, self.path(), Some(session), checkpoint, false);
+        self.lists.follow(&CopyWork::AwaitStandby { checkpoint, events_max: 1 });
+        old
+    }
+
+    /// The lists that the node with this folder sends.
+    fn lent(&mut self, old: &TempDir) -> Option<LentLists> {
+        let (answer, mut wanted) = oneshot::channel();
+        self.lists.work(MemberWork::Want(answer), true);
+        let (answer, mut lent) = oneshot::channel();
+        let request = ListRequest::Lists(wanted.try_recv().unwrap().unwrap(), answer);
+        request.answer(&path(old.path(), SHARD), None);
+        lent.try_recv().unwrap()
+    }
+
+    fn add(&mut self, up_to: Sequence, records: Vec<u8>) -> bool {
+        let (answer, mut added) = oneshot::channel();
+        self.lists.work(MemberWork::Add { up_to, records, answer }, true);
+        added.try_recv().unwrap()
+    }
+
+    fn move_shard(&mut self, part: u8, between: &[Step]) {
+        let old = self.leave();
+        let mut early = self.sent.clone();
+        early.retain(|(sequence, ..)| *sequence > self.committed);
+        let late = early.split_off(early.len() * usize::from(part) / 255);
+        early
+            .into_iter()
+            .for_each(|(sequence, name, payload, _)| self.take(sequence, name, payload));
+        self.step_all(between);
+        if let Some(mut lent) = self.lent(&old) {
+            assert!(self.add(lent.up_to, lent.read()));
+        }
+        self.lists.work(MemberWork::EndArrival, true);
+        late.into_iter()
+            .for_each(|(sequence, name, payload, _)| self.take(sequence, name, payload));
     }
 
     fn step_all(&mut self, steps: &[Step]) {
@@ -229,13 +276,14 @@ impl Scene {
                 self.lists.flush();
                 let session = Some(SessionId(self.session.clone()));
                 let committed = Sequence(self.committed);
-                self.lists = MemberLists::open(SHARD, self.path(), session, committed);
+                self.lists = MemberLists::open(SHARD, self.path(), session, committed, false);
                 for (sequence, name, payload, _) in self.sent.clone() {
                     if sequence > self.committed {
                         self.take(sequence, name, payload);
                     }
                 }
             }
+            Step::Move(part, between) => self.move_shard(*part, between),
             Step::Session => {
                 self.session.push('s');
                 (self.sequence, self.committed) = (0, 0);
@@ -280,7 +328,7 @@ proptest! {
         let mut scene = Scene::new();
         for (nth, step) in steps.iter().enumerate() {
             scene.step(step);
-            if nth % 8 == 0 || matches!(step, Step::Restart | Step::Rewrite) {
+            if nth % 8 == 0 || matches!(step, Step::Restart | Step::Rewrite | Step::Move(..)) {
                 scene.check();
             }
         }
@@ -350,7 +398,7 @@ fn damage_anywhere_costs_lists_and_shows_no_wrong_one() {
         damaged[at] ^= 0x55;
         fs::write(scene.path(), damaged).unwrap();
         let committed = Sequence(scene.committed);
-        scene.lists = MemberLists::open(SHARD, scene.path(), session.clone(), committed);
+        scene.lists = MemberLists::open(SHARD, scene.path(), session.clone(), committed, false);
 
         let list = scene.ask(5, NEWEST, None);
 
@@ -404,4 +452,84 @@ fn a_guild_in_which_too_much_happens_before_discord_answers_is_requested_again()
     scene.dispatch("GUILD_MEMBERS_CHUNK", &chunk, |_| {});
 
     assert!(scene.ask(5, NEWEST, None).is_none());
+}
+
+/// A shard that has moved, and the lists that are on their way to it.
+fn moved() -> (Scene, LentLists) {
+    let mut scene = large(1_200);
+    let old = scene.leave();
+    let lent = scene.lent(&old).unwrap();
+    (scene, lent)
+}
+
+impl Scene {
+    fn request_of_bot(&mut self) -> oneshot::Receiver<Option<MemberList>> {
+        let (answer, answered) = oneshot::channel();
+        self.lists.work(MemberWork::Request { guild: GuildId(5), nonce: None, answer }, true);
+        answered
+    }
+}
+
+#[test]
+fn a_list_that_may_lack_an_event_is_refused() {
+    let (mut scene, mut lent) = moved();
+
+    scene.lists.follow(&CopyWork::Omit(lent.up_to.next()));
+
+    assert!(!scene.add(lent.up_to, lent.read()));
+    assert!(scene.ask(5, NEWEST, None).is_none());
+}
+
+#[test]
+fn a_list_of_an_earlier_session_is_refused() {
+    let (mut scene, mut lent) = moved();
+
+    scene.step(&Step::Session);
+
+    assert!(!scene.add(lent.up_to, lent.read()));
+}
+
+#[test]
+fn a_list_whose_guild_had_an_outage_on_its_way_is_dropped() {
+    let (mut scene, mut lent) = moved();
+
+    scene.dispatch("GUILD_DELETE", &json!({ "id": "5", "unavailable": true }), |_| {});
+    scene.add(lent.up_to, lent.read());
+
+    assert!(scene.ask(5, NEWEST, None).is_none());
+}
+
+#[test]
+fn a_list_that_lacks_a_block_is_refused() {
+    let (mut scene, mut lent) = moved();
+    let records = lent.read();
+    let (.., blocks) = crate::guilds::lend::first_record(&records).unwrap();
+    let (.., rest) = crate::guilds::lend::first_record(blocks).unwrap();
+
+    assert!(!scene.add(lent.up_to, records[..records.len() - rest.len()].to_vec()));
+    assert!(scene.add(lent.up_to, records));
+}
+
+#[test]
+fn a_request_waits_for_its_list_and_for_the_end_of_the_replay() {
+    let (mut scene, mut lent) = moved();
+    let mut answer = scene.request_of_bot();
+
+    scene.add(lent.up_to, lent.read());
+    assert_eq!(answer.try_recv().unwrap_err(), TryRecvError::Empty);
+    scene.lists.work(MemberWork::Replayed, true);
+
+    assert_eq!(all(&answer.try_recv().unwrap().unwrap()), scene.model.members[&5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_goes_to_discord_if_its_list_takes_long() {
+    let (mut scene, _) = moved();
+    let mut answer = scene.request_of_bot();
+    assert_eq!(answer.try_recv().unwrap_err(), TryRecvError::Empty);
+
+    tokio::time::advance(Duration::from_secs(5)).await;
+    scene.lists.flush();
+
+    assert!(answer.try_recv().unwrap().is_none());
 }

@@ -76,8 +76,9 @@ pub(super) struct CopyWriter {
     next_check: Instant,
     /// While the copies are suspended: when to check the disk again.
     given_up: Option<Instant>,
-    /// The size of all member lists.
+    /// The size of all member lists, and of those whose shards run here.
     member_bytes: u64,
+    own_member_bytes: u64,
     unknown: BTreeSet<Box<str>>,
     cleanup: CleanupSchedule,
     /// When everything that was collected was last written, and whether work has come since.
@@ -112,6 +113,7 @@ impl CopyWriter {
             next_check: Instant::now() + CHECK_EVERY,
             given_up: None,
             member_bytes: 0,
+            own_member_bytes: 0,
             unknown: BTreeSet::new(),
             cleanup: CleanupSchedule::new(Instant::now()),
             tidied: Instant::now(),
@@ -177,6 +179,12 @@ impl CopyWriter {
             self.lend(shard, lend);
             return;
         }
+        if let CopyWork::LendLists(shard, request) = work {
+            let kept = self.copies.values_mut().find(|kept| kept.shard == shard);
+            let open = kept.and_then(|kept| kept.members.as_mut());
+            request.answer(&members::path(&self.folder, shard), open);
+            return;
+        }
         if let CopyWork::NoteSets(sets) = work {
             self.sets = sets;
             return;
@@ -190,7 +198,8 @@ impl CopyWriter {
             return;
         }
         if let CopyWork::Members(work) = work {
-            let has_room = self.has_room_for_members();
+            let is_standby = self.copies.get(&id).is_some_and(|kept| kept.is_standby);
+            let has_room = self.has_room_for_members(is_standby);
             if let Some(lists) = self.copies.get_mut(&id).and_then(|kept| kept.members.as_mut()) {
                 lists.work(work, has_room);
             }
@@ -309,12 +318,18 @@ impl CopyWriter {
     }
 
     /// Drops member lists if they are too large together, or if there is little room on the disk. The guilds need it
-    /// more.
+    /// more. The lists of other nodes' shards go before this node's own.
     fn bound_members(&mut self) {
         let bytes_of = |kept: &OpenCopy| kept.members.as_ref().map_or(0, MemberLists::bytes);
         self.member_bytes = self.copies.values().map(bytes_of).sum();
+        let own = self.copies.values().filter(|kept| !kept.is_standby);
+        self.own_member_bytes = own.map(bytes_of).sum();
         gauge!("apolo_member_lists_bytes").set(self.member_bytes as f64);
-        if self.member_bytes > members::BYTES_MAX {
+        if self.member_bytes > members::BYTES_MAX.max(self.own_member_bytes) {
+            let others = self.copies.values_mut().filter(|kept| kept.is_standby);
+            let lists = others.max_by_key(|kept| bytes_of(kept)).and_then(|it| it.members.as_mut());
+            lists.into_iter().for_each(MemberLists::clear);
+        } else if self.member_bytes > members::BYTES_MAX {
             let largest = self.copies.values_mut().max_by_key(|kept| bytes_of(kept));
             let lists = largest.and_then(|kept| kept.members.as_mut());
             lists.into_iter().for_each(MemberLists::forget_largest);
@@ -328,8 +343,13 @@ impl CopyWriter {
         (self.free_bytes)(&self.folder).is_ok_and(|free| free < FREE_AGAIN)
     }
 
-    fn has_room_for_members(&self) -> bool {
-        self.given_up.is_none() && self.member_bytes < members::BYTES_MAX && !self.is_disk_low()
+    fn has_room_for_members(&self, is_standby: bool) -> bool {
+        let is_small = if is_standby {
+            self.member_bytes < members::STANDBY_BYTES_MAX
+        } else {
+            self.own_member_bytes < members::BYTES_MAX
+        };
+        self.given_up.is_none() && is_small && !self.is_disk_low()
     }
 
     /// Handles an error with a file. The copy forgets everything that was not written.
@@ -360,6 +380,9 @@ impl CopyWriter {
         }
         // If the file system does not know, a write will fail later.
         let free = (self.free_bytes)(&self.folder).unwrap_or(u64::MAX);
+        for shard in self.unused.keys().filter(|_| free < FREE_AGAIN) {
+            let _ = fs::remove_file(members::path(&self.folder, *shard));
+        }
         self.has_spare_room = free >= FREE_AGAIN + OBSOLETE_BYTES_MAX;
         if self.given_up.is_none() {
             if free < FREE_MIN {

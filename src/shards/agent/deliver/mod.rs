@@ -433,6 +433,7 @@ impl Deliverer {
                 // Comes after a replay, whose events have all been passed to handlers by then.
                 debug!(shard = self.shared.shard.0, resumed, "connected");
                 self.window.note_replayed();
+                self.guilds.note_replayed();
                 self.send_notice(Notice::ShardReady { resumed }).await;
             }
             FeedMarker::Disconnected { reason } => {

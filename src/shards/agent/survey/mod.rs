@@ -48,6 +48,8 @@ pub(super) struct Surveyed {
     running: Option<Running>,
     /// Asks other nodes for the guilds, which costs no identify.
     fetching: Option<AbortOnDropHandle<bool>>,
+    /// Asks them for the lists of members, once.
+    fetching_lists: Option<AbortOnDropHandle<()>>,
     /// Whether the guild copy was incomplete at the last check.
     was_lacking: bool,
     /// Since when a handoff has waited for the guilds.
@@ -165,6 +167,7 @@ impl RunningShard {
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
             surveyed.fetching = None;
         }
+        surveyed.fetching_lists.get_or_insert_with(|| copies.fetch_lists(self.key, guilds.clone()));
         let is_lacking = guilds.is_lacking();
         let was_lacking = std::mem::replace(&mut surveyed.was_lacking, is_lacking);
         if is_lacking
