@@ -49,9 +49,15 @@ pub(super) fn copies(all: &CopiesView) -> String {
     if let Some((away, back)) = all.last_away_ms.zip(all.back_for_ms) {
         let _ = writeln!(text, "last away for {}, until {} ago", uptime(away + 500), uptime(back));
     }
+    text + "\n" + &table_of_copies(all, false)
+}
+
+/// The copies, followed by a blank line. A short table ends with their memory.
+pub(super) fn table_of_copies(all: &CopiesView, is_short: bool) -> String {
     let mut shown = all.clone();
     shown.abridge(ROWS_MAX);
-    text + "\n" + &abridged(COPIES, shown.rows.iter().map(copy).collect(), all.rows.len())
+    let titles = &COPIES[..COPIES.len() - if is_short { 2 } else { 0 }];
+    abridged(titles, shown.rows.iter().map(copy).collect(), all.rows.len())
 }
 
 /// The tables of bot shards and waiting processes.
@@ -109,7 +115,7 @@ fn copy(row: &CopyRow) -> Vec<String> {
         row.bot_shard.unwrap_or_default().to_string(),
         row.node.clone(),
         format!("{status}{}", if row.outdated { ", not deployed" } else { "" }),
-        thousands(row.restarts.into()),
+        thousands(row.bot_restarts.max(row.restarts).into()),
         dash(row.last_end.clone()),
         dash(usage.map(|it| uptime(it.uptime_ms))),
         dash(usage.and_then(|it| Some(format!("{} MiB", thousands(it.memory_bytes? >> 20))))),

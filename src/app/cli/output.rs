@@ -37,11 +37,17 @@ pub(super) fn say_json(value: &impl Serialize) -> Result<(), CommandFailure> {
 
 /// Clears the terminal and prints the text. Without a terminal, only prints it.
 pub(super) fn redraw(text: &str) -> Result<(), CommandFailure> {
+    clear()?;
+    say(text)
+}
+
+/// Clears the terminal, if there is one.
+pub(super) fn clear() -> Result<(), CommandFailure> {
     let terminal = console::Term::stdout();
     if terminal.is_term() {
         written(terminal.clear_screen()).map(drop)?;
     }
-    say(text)
+    Ok(())
 }
 
 /// Prints JSON on one line, for programs that read line by line.

@@ -2,25 +2,32 @@
 
 use std::{fmt::Write as _, time::Duration};
 
+use console::{Style, Term};
+
 use apolo_base::config::ClientFlags;
-use apolo_base::model::{HealthStatus, UnixMillis, escaped};
-use apolo_ports::api::{CommandsView, NodeRow, RaftRole, Readiness, StatusView, readiness};
+use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
+use apolo_ports::api::{Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, causes, readiness};
 
 use super::{
     CommandFailure, bot_shards,
     client::ApiClient,
     configure::{configure, warn},
-    output::{redraw, say, say_json, say_line_of_json, table, thousands},
+    output::{clear, redraw, say_exactly, say_json, say_line_of_json, table, thousands},
     rest,
 };
 
 /// How often `--watch` refreshes.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
+/// Longer lines are hard to read.
+const COLUMNS_MAX: usize = 100;
+
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-Any node answers for the whole cluster. Problems come first, with what to do;
-a failing condition of /ready is marked with NO. Then come the bot and the nodes.
+Any node answers for the whole cluster. The causes of problems come first, with
+what to do. Then come the bot and the nodes. A terminal gets a short form, in
+colour unless NO_COLOR is set. The long form marks a failing condition of /ready
+with NO.
 
 Examples:
   apolo status --watch
@@ -37,6 +44,9 @@ pub(super) struct Arguments {
     /// Refresh every second, until Ctrl-C
     #[arg(long, short, conflicts_with = "ready")]
     watch: bool,
+    /// Show the long form, with every warning
+    #[arg(long, short)]
+    verbose: bool,
     #[command(flatten)]
     flags: ClientFlags,
 }
@@ -44,13 +54,13 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = ApiClient::new(&configure(arguments.flags)?)?;
     if arguments.watch {
-        return watch(&client, arguments.json).await;
+        return watch(&client, arguments.json, arguments.verbose).await;
     }
     let view = client.view().await?;
     if arguments.json {
         say_json(&view)?;
     } else {
-        say(describe(&view, UnixMillis::now()).trim_end())?;
+        show(&view, arguments.verbose)?;
     }
     if arguments.ready && !readiness(&view).ready {
         return Err(CommandFailure::failed(format!("{} is not ready", view.node.name)));
@@ -60,12 +70,12 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 
 /// Shows the status regularly. If the node does not answer, this is shown, and the command continues until the node is
 /// back.
-async fn watch(client: &ApiClient, json: bool) -> Result<(), CommandFailure> {
+async fn watch(client: &ApiClient, json: bool, verbose: bool) -> Result<(), CommandFailure> {
     loop {
         let seen = client.view().await;
         match seen {
             Ok(view) if json => say_line_of_json(&view)?,
-            Ok(view) => redraw(describe(&view, UnixMillis::now()).trim_end())?,
+            Ok(view) => clear().and_then(|()| show(&view, verbose))?,
             Err(failure) if json => warn(&failure.message()),
             Err(failure) => redraw(&failure.message())?,
         }
@@ -73,7 +83,86 @@ async fn watch(client: &ApiClient, json: bool) -> Result<(), CommandFailure> {
     }
 }
 
-fn describe(view: &StatusView, now: UnixMillis) -> String {
+fn show(view: &StatusView, verbose: bool) -> Result<(), CommandFailure> {
+    let terminal = Term::stdout();
+    let text = if terminal.is_term() && !verbose {
+        summarise(view, COLUMNS_MAX.min(terminal.size().1.into()))
+    } else {
+        describe(view, verbose, UnixMillis::now())
+    };
+    let lines: Vec<_> = escaped_lines(text.trim_end()).lines().map(coloured).collect();
+    say_exactly(&lines.join("\n")).map(drop)
+}
+
+/// Colours the word that begins a verdict or a warning, if the terminal wants colours.
+fn coloured(line: &str) -> String {
+    let Some((word, rest)) = line.split_once(':') else { return line.to_owned() };
+    let style = match word {
+        "healthy" => Style::new().green(),
+        "degraded" | "warning" => Style::new().yellow(),
+        "critical" => Style::new().red(),
+        "note" | "waiting" => Style::new().cyan(),
+        _ => return line.to_owned(),
+    };
+    format!("{}:{rest}", style.bold().apply_to(word))
+}
+
+/// The short form: the causes, the bot and the nodes.
+fn summarise(view: &StatusView, columns: usize) -> String {
+    let (causes, gateway, mut text) = (causes(view), view.gateway.as_ref(), String::new());
+    let is_well = causes.first().is_none_or(|it| it.level == HealthStatus::Healthy);
+    if is_well {
+        text.push_str(&verdict(view));
+    }
+    for (nth, cause) in causes.iter().enumerate() {
+        let word = match cause.level {
+            HealthStatus::Healthy => "note",
+            _ if nth > 0 => "warning",
+            _ if view.waiting.is_some() => "waiting",
+            level => word(level),
+        };
+        text.extend(lines_of(word, cause).map(|line| wrapped(&line, columns)));
+    }
+    if !is_well {
+        text.push('\n');
+        text.extend(totals(view));
+    }
+    text.extend(view.commands.map(|it| commands(Some(it)).lines().take(1).collect::<String>() + "\n"));
+    if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
+        let _ = writeln!(text, "resharding: {}", side.summary());
+    }
+    match gateway.map(|it| (it, &it.copies)) {
+        Some((_, Some(copies))) => text += &format!("\n{}", bot_shards::table_of_copies(copies, true)),
+        Some((gateway, None)) => text += &format!("{}\n\n", bot_shards::summary(gateway)),
+        None => text.push('\n'),
+    }
+    if !view.nodes.is_empty() {
+        let _ = writeln!(text, "{}\n", nodes(&view.nodes, true));
+    }
+    text + &format!("Seen from {}. --verbose shows everything.", view.node.name)
+}
+
+/// A cause, and below it the bot's error and the next step.
+fn lines_of(word: &str, cause: &Cause) -> impl Iterator<Item = String> {
+    let more = cause.error.iter().chain(&cause.step).map(|it| format!("  {}\n", escaped(it)));
+    std::iter::once(format!("{word}: {}\n", escaped(&cause.text))).chain(more)
+}
+
+/// Breaks a line between words, and indents the rest.
+fn wrapped(line: &str, columns: usize) -> String {
+    let (mut text, mut used) = (String::new(), 0);
+    for word in line.split_inclusive(' ') {
+        if used > 2 && used + word.trim_end().chars().count() > columns {
+            (text, used) = (format!("{}\n  ", text.trim_end()), 2);
+        }
+        text.push_str(word);
+        used += word.chars().count();
+    }
+    text
+}
+
+/// The long form.
+fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
     let mut text = String::new();
     let (node, gateway) = (&view.node, view.gateway.as_ref());
     let up = uptime(node.uptime_ms);
@@ -81,7 +170,7 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     let _ = writeln!(text, "{} ({}), apolo {build}, up {up}", node.name, node.id);
     text.push_str(&verdict(view));
     let readiness = readiness(view);
-    text.push_str(&problems(&readiness));
+    text.push_str(&problems(&readiness, &causes(view), verbose));
     text.extend(gateway.and_then(|it| it.copies.as_ref()).map(bot_shards::copies));
     if view.health.is_some() {
         text.push_str(&commands(view.commands));
@@ -120,7 +209,7 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     }
     let mut tables = gateway.map(bot_shards::tables).unwrap_or_default();
     if view.nodes.len() > 1 {
-        tables = format!("{}\n\n{tables}", nodes(&view.nodes));
+        tables = format!("{}\n\n{tables}", nodes(&view.nodes, false));
     }
     if !tables.is_empty() {
         let _ = write!(text, "\n{tables}");
@@ -133,23 +222,31 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
 }
 
 fn verdict(view: &StatusView) -> String {
-    let Some(health) = view.health else {
+    let Some(totals) = totals(view) else {
         return "the number of shards is not known yet\n".to_owned();
     };
-    let verdict = match view.verdict() {
+    format!("{}: {totals}", word(view.verdict()))
+}
+
+const fn word(level: HealthStatus) -> &'static str {
+    match level {
         HealthStatus::Healthy => "healthy",
         HealthStatus::Degraded => "degraded",
         HealthStatus::Critical => "critical",
-    };
-    format!(
-        "{verdict}: {} of {} shards ready, {} guilds, {} members{}\n",
+    }
+}
+
+fn totals(view: &StatusView) -> Option<String> {
+    let health = view.health?;
+    Some(format!(
+        "{} of {} shards ready, {} guilds, {} members{}\n",
         thousands(health.ready_shards.into()),
         thousands(health.total_shards.into()),
         thousands(health.total_guilds),
         thousands(health.total_members),
         // Without a lease, the node does not learn of changes.
         if view.lease { "" } else { ", as last known" },
-    )
+    ))
 }
 
 /// The share of the commands that were answered in time, and where their time went.
@@ -178,11 +275,17 @@ fn commands(commands: Option<CommandsView>) -> String {
     text
 }
 
-/// The failing conditions, and the warnings.
-fn problems(readiness: &Readiness) -> String {
+/// The failing conditions, and the warnings that are causes. With `verbose`, the other warnings follow.
+fn problems(readiness: &Readiness, causes: &[Cause], verbose: bool) -> String {
     let failing = readiness.conditions.iter().filter(|it| !it.holds);
     let failing = failing.map(|it| format!("  NO  {:<9} {}\n", it.name, escaped(&it.detail)));
-    failing.chain(readiness.notes.iter().map(|it| format!("warning: {}\n", escaped(it)))).collect()
+    let warnings = causes.iter().filter(|it| it.is_warning).flat_map(|it| {
+        let is_past = it.kind == "copyFailed" && it.level == HealthStatus::Healthy;
+        lines_of(if is_past { "note" } else { "warning" }, it)
+    });
+    let is_left = |note: &&String| verbose && !causes.iter().any(|it| note.starts_with(&it.text));
+    let others = readiness.notes.iter().filter(is_left);
+    failing.chain(warnings).chain(others.map(|it| format!("warning: {}\n", escaped(it)))).collect()
 }
 
 fn ready_line(view: &StatusView, is_ready: bool) -> &'static str {
@@ -204,7 +307,8 @@ pub(super) fn uptime(ms: u64) -> String {
     humantime::format_duration(Duration::from_secs(ms / 1_000)).to_string()
 }
 
-fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
+/// A short table has no ids.
+fn nodes(nodes: &[NodeRow], is_short: bool) -> comfy_table::Table {
     let mut rows: Vec<_> = nodes.iter().collect();
     rows.sort_by(|one, other| one.name.cmp(&other.name));
     let rows = rows.into_iter().map(|node| {
@@ -218,6 +322,7 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
             (true, _) => "lost",
             (false, true) if node.shards == 0 => "drained",
             (false, true) => "draining",
+            (false, false) if is_short && node.said.is_none() => "silent",
             (false, false) => "present",
         };
         let said = node.said.as_ref();
@@ -236,7 +341,7 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
     });
     let titles =
         ["node", "role", "state", ">shards", ">lag", ">answers in", ">up", "version", "id"];
-    table(&titles, rows)
+    table(&titles[..titles.len() - usize::from(is_short)], rows)
 }
 
 #[cfg(test)]
@@ -258,20 +363,37 @@ mod tests {
         let node = serde_json::from_value(new.clone()).unwrap();
         let nodes = [old, new].map(|row| serde_json::from_value(row).unwrap()).to_vec();
 
-        let text = describe(&StatusView { node, nodes, ..StatusView::default() }, UnixMillis(0));
+        let text = describe(&StatusView { node, nodes, ..StatusView::default() }, false, UnixMillis(0));
 
         assert!(text.starts_with("apolo-0 (ab), apolo 0.2.0+12ab34c, up"), "{text}");
         assert!(text.contains(" 0.1.0 ") && text.contains(" 0.2.0+12ab34c "), "{text}");
     }
 
     #[test]
+    fn a_cause_is_wrapped_and_only_verbose_shows_what_follows_from_it() {
+        let trouble = |kind: &str, text: &str| apolo_ports::api::Trouble {
+            kind: kind.to_owned(),
+            node: None,
+            level: HealthStatus::Critical,
+            text: text.to_owned(),
+        };
+        let troubles = vec![trouble("noBot", "no bot"), trouble("noQuorum", "no quorum\nat all here")];
+        let view = StatusView { troubles, ..apolo_ports::api::sample_view(2) };
+
+        let [piped, verbose] = [false, true].map(|it| describe(&view, it, UnixMillis(0)));
+
+        assert!(summarise(&view, 24).starts_with("critical: no quorum\\nat\n  all here\n\n2 of 2"));
+        assert_eq!([piped, verbose].map(|it| it.matches("warning: ").count()), [1, 2]);
+    }
+
+    #[test]
     fn ready_never_stands_beside_critical() {
         let mut view = apolo_ports::api::sample_view(2);
-        assert!(describe(&view, UnixMillis(0)).contains("\nready\n"));
+        assert!(describe(&view, false, UnixMillis(0)).contains("\nready\n"));
 
         view.health.as_mut().unwrap().status = HealthStatus::Critical;
 
-        let text = describe(&view, UnixMillis(0));
+        let text = describe(&view, false, UnixMillis(0));
         assert!(readiness(&view).ready);
         assert!(text.contains("\ncritical: ") && !text.contains("\nready"), "{text}");
     }
@@ -289,7 +411,7 @@ mod tests {
         let shards = vec![ShardRow { node, guilds_suspended: true, ..ShardRow::new(ShardId(0)) }];
         let view = StatusView { health: Some(health), shards, ..StatusView::default() };
 
-        let text = describe(&view, UnixMillis(0));
+        let text = describe(&view, false, UnixMillis(0));
 
         assert!(text.contains("degraded: 1 of 1 shards ready"), "{text}");
         assert!(text.contains("warning: the disk of apolo-1 is nearly full"), "{text}");
@@ -326,7 +448,7 @@ mod tests {
             ..StatusView::default()
         };
 
-        let text = describe(&view, UnixMillis(0));
+        let text = describe(&view, false, UnixMillis(0));
 
         let expected = "\
 apolo-0 (00000000000000ab), apolo 0.1.0, up 1h 2m 3s

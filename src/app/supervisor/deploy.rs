@@ -45,11 +45,11 @@ const RANDOM_PORTS_FROM: u16 = 32_768;
 pub(crate) enum DeployError {
     #[error("can't start the new process: {0}")]
     NotStarted(io::Error),
-    #[error("the new process has ended ({0})")]
+    #[error("the new process has ended ({0}){advice}", advice = .0.advice())]
     Ended(ProcessEnd),
     #[error("the new process did not get ready in time")]
     Late,
-    #[error("the new process has ended soon after its start ({0})")]
+    #[error("the new process has ended soon after its start ({0}){advice}", advice = .0.advice())]
     EndedOnTrial(ProcessEnd),
     #[error("the new process has disconnected soon after it got ready")]
     Disconnected,

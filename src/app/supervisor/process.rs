@@ -109,6 +109,16 @@ impl StartedProcess {
     }
 }
 
+impl ProcessEnd {
+    /// What to add if this end has failed a deploy.
+    pub(super) const fn advice(&self) -> &'static str {
+        match self {
+            Self::Exited(_) => "",
+            Self::Hung => "; if it only blocks for a while, allow more time with --hang-timeout",
+        }
+    }
+}
+
 impl fmt::Display for ProcessEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -3,10 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Readiness, StatusView,
+    Readiness, StatusView, Trouble,
     ready::{condition, gateway_readiness, of_the_node},
 };
-use apolo_base::model::CopyUsage;
+use apolo_base::model::{
+    CopyUsage,
+    HealthStatus::{Degraded, Healthy},
+};
 
 /// The copies of the bot's command that the nodes run.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -39,6 +42,9 @@ pub struct CopiesView {
     pub hold_commands_ms: Option<u64>,
     /// Why a rolling update must not go on after this node, if its `--bot-release` has not passed.
     pub update_obstacle: Option<String>,
+    /// The last error in the output of a bot that has crashed. Only for a caller who may read that output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
 }
 
 /// A copy of the bot.
@@ -54,6 +60,8 @@ pub struct CopyRow {
     pub status: CopyStatus,
     /// How often its process has ended by itself on this node.
     pub restarts: u32,
+    /// How often the bot, or its bot shard, has crashed or lost its node, on all nodes together.
+    pub bot_restarts: u32,
     /// How the last process has ended.
     pub last_end: Option<String>,
     /// Whether the last deploy has not replaced it.
@@ -118,7 +126,7 @@ impl CopiesView {
     }
 
     /// Why a copy does not run, or not as it should.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> + use<> {
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
         let no_host = self.hosts.is_empty().then(|| {
             "no node can start the bot: start one with the bot's command after --".to_owned()
         });
@@ -131,10 +139,16 @@ impl CopiesView {
         let failure =
             self.deploy_failure.as_ref().filter(|_| self.rows.iter().any(|it| it.outdated));
         let failure = failure.map(|why| format!("the last deploy has failed: {why}; a restart or a move would run that code, so fix or restore it, and deploy"));
-        [no_host, self.rows.iter().find_map(CopyRow::crash), differing, failure]
-            .into_iter()
-            .flatten()
-            .chain(self.warnings.clone())
+        // The crash of one of several bot shards says which one it is, so no other trouble stands for it.
+        let ended = if self.wanted > 1 { "botShardEnded" } else { "copyEnded" };
+        let found = [
+            Trouble::of("note", Healthy, no_host),
+            Trouble::of(ended, Degraded, self.rows.iter().find_map(CopyRow::crash)),
+            Trouble::of("note", Healthy, differing),
+            Trouble::of("deployFailed", Healthy, failure),
+        ];
+        let others = self.warnings.iter().map(|it| Trouble::of("note", Healthy, Some(it.clone())));
+        found.into_iter().chain(others).flatten().collect()
     }
 }
 

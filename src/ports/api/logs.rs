@@ -4,6 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use apolo_base::model::UnixMillis;
 
+/// How far before the end of a process's output its error is looked for. A stack trace follows it.
+const ERROR_LINES_MAX: usize = 60;
+
+/// The most characters of that error, which are two rows of a terminal.
+const ERROR_CHARS_MAX: usize = 190;
+
 /// Which lines a caller wants.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -44,4 +50,60 @@ pub struct LogLine {
     pub number: u64,
     /// The text, without colours and tokens.
     pub text: String,
+}
+
+impl LogsView {
+    /// The line that most likely says why the bot has crashed. The newest process may be the next one, so the one before it
+    /// counts too.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        let lines = || self.lines.iter().rev().filter(|it| !it.text.trim().is_empty());
+        let newest = lines().next()?;
+        let is_same = |one: &LogLine, other: &LogLine| one.pid == other.pid && one.node == other.node;
+        let before = lines().find(|it| !is_same(it, newest)).unwrap_or(newest);
+        let ends = [newest, before].map(|last| lines().filter(move |it| is_same(it, last)));
+        let mut searched = ends.into_iter().flat_map(|it| it.take(ERROR_LINES_MAX));
+        let text = searched.find(|it| it.is_error()).map_or_else(
+            || {
+                let longer = if before.number > newest.number { before } else { newest };
+                format!("last output: {}", longer.text.trim())
+            },
+            |it| it.text.clone(),
+        );
+        Some(text.chars().take(ERROR_CHARS_MAX).collect())
+    }
+}
+
+impl LogLine {
+    /// Whether it begins like an uncaught error of JavaScript or Python.
+    fn is_error(&self) -> bool {
+        let name = self.text.split([':', ' ', '[']).next().unwrap_or_default().to_lowercase();
+        name.ends_with("error") || name.ends_with("exception")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn last_error(processes: &[&str]) -> Option<String> {
+        let mut logs = LogsView::default();
+        for (output, pid) in processes.iter().zip(1..) {
+            for (text, number) in output.lines().map(str::to_owned).zip(1..) {
+                logs.lines.push(LogLine { pid, number, text, ..LogLine::default() });
+            }
+        }
+        logs.last_error()
+    }
+
+    #[test]
+    fn the_error_is_found_above_its_stack_trace_and_before_the_next_start() {
+        let node = "  throw new Error(x);\nError [CODE]: no module\n    at a.js:1\n\nNode.js v22";
+        let python = "Traceback:\n  File a.py\ndiscord.errors.LoginFailure: no token";
+
+        assert_eq!(last_error(&["Error: old", node, "starting"]).unwrap(), "Error [CODE]: no module");
+        assert_eq!(last_error(&[node, "KeyError: 'a'"]).unwrap(), "KeyError: 'a'");
+        let unknown = last_error(&["Error: old", python, "starting"]).unwrap();
+        assert_eq!(unknown, "last output: discord.errors.LoginFailure: no token");
+        assert_eq!(last_error(&[]), None);
+    }
 }

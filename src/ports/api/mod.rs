@@ -1,13 +1,14 @@
 //! The data types of the API. The HTTP API, consumers, the node and the command line share them.
 //!
 //! - [`StatusView`] is one node's view of itself and of the cluster. [`readiness`] derives from it whether the node is
-//!   ready.
+//!   ready, and [`causes()`] what a person has to know.
 //! - [`KvRequest`], [`JobsRequest`], [`TokenAsk`] and [`ChangeRequest`] are requests to a node.
 //! - The node implements [`Source`], which answers them.
 //!
 //! `http/openapi.json` describes their JSON, with their comments. A new field needs a default, because nodes and
 //! commands of different versions talk to each other.
 
+mod causes;
 mod commands;
 mod copies;
 mod gateway;
@@ -28,6 +29,7 @@ mod tokens;
 mod troubles;
 mod view;
 
+pub use causes::{BOT_CRASHES, Cause, causes, list_names};
 pub use commands::{CommandTimes, CommandsView};
 pub use copies::{CopiesView, CopyRow, CopyStatus};
 pub(crate) use copies::{copy_readiness, update_readiness};

@@ -3,15 +3,16 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    BotShardRow, CopiesView, GatewayView, NodeRow, RestView, StatusView,
+    BotShardRow, CopiesView, GatewayView, NodeRow, RestView, StatusView, Trouble,
     ready::{list, list_numbers},
 };
+use apolo_base::model::HealthStatus::{Degraded, Healthy};
 
 /// If a consumer has had an event for this long, it has forgotten the event, or its handler hangs.
 pub(super) const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(60);
 
 /// All warnings about the node.
-pub(super) fn notes(view: &StatusView) -> Vec<String> {
+pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
     let over = view.target.iter().flat_map(|target| {
         target.over.iter().map(|excess| {
             format!(
@@ -43,24 +44,23 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .wrong_clocks
         .iter()
         .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
+    let note = |text| Trouble::of("note", Healthy, Some(text));
     view.troubles
         .iter()
-        .map(|trouble| trouble.text.clone())
-        .chain(clocks)
+        .cloned()
+        .chain(clocks.filter_map(note))
         .chain(view.gateway.iter().flat_map(of_the_gateway))
-        .chain(view.rest.iter().flat_map(RestView::notes))
-        .chain(over)
-        .chain(old)
-        .chain(missed)
-        .chain(flapping(view))
-        .chain(suspended_copies(view))
-        .chain(without_guilds(view))
-        .chain(held_back(view))
+        .chain(view.rest.iter().flat_map(RestView::warnings))
+        .chain(over.chain(old).chain(missed).filter_map(note))
+        .chain(Trouble::of("flapping", Healthy, flapping(view)))
+        .chain(Trouble::of("guildsSuspended", Degraded, suspended_copies(view)))
+        .chain(without_guilds(view).and_then(note))
+        .chain(Trouble::of("format", Healthy, held_back(view)))
         .collect()
 }
 
 /// The reasons why events don't reach the bot's processes on the cluster's gateway.
-fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
+fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
     let named = |is_so: &dyn Fn(&BotShardRow) -> bool| {
         let found = || gateway.bot_shards.iter().filter(|row| is_so(row)).map(|row| row.bot_shard);
         let noun = if found().count() == 1 { "bot shard" } else { "bot shards" };
@@ -91,15 +91,20 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     // Once the bot is complete, an earlier refusal is of no more interest.
     let is_lacking = gateway.total.is_none() || gateway.unconnected() > 0;
     let refusal = gateway.refusal.clone().filter(|_| is_lacking);
-    let copies = gateway.copies.iter().flat_map(CopiesView::notes);
+    let copies = gateway.copies.iter().flat_map(CopiesView::troubles);
     let intents = gateway.missing_intents.as_ref().map(|intents| {
         format!("the bot gets no events of {intents} before a resharding has added them; if none runs, the log says why")
     });
-    [refusal, intents, unconnected, bypassed, behind, loading, dropped]
-        .into_iter()
-        .flatten()
-        .chain(copies)
-        .collect()
+    let found = [
+        Trouble::of("note", Healthy, refusal),
+        Trouble::of("note", Healthy, intents),
+        Trouble::of("unconnected", Degraded, unconnected),
+        Trouble::of("bypassed", Degraded, bypassed),
+        Trouble::of("behind", Degraded, behind),
+        Trouble::of("loading", Degraded, loading),
+        Trouble::of("note", Healthy, dropped),
+    ];
+    found.into_iter().flatten().chain(copies).collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.
@@ -169,7 +174,7 @@ mod tests {
     #[test]
     fn each_reason_why_events_miss_the_bot_is_noted() {
         let mut gateway = sample_gateway(4);
-        assert_eq!(of_the_gateway(&gateway), Vec::<String>::new());
+        assert_eq!(of_the_gateway(&gateway), []);
 
         gateway.bot_shards[1].status = BotShardStatus::Disconnected;
         gateway.bot_shards[2].backlog.oldest_ms = Some(60_000);
@@ -180,7 +185,7 @@ mod tests {
         let expected =
             ["for bot shard 1,", "events of apolo-1 don't", "shard 2 have", "shard 3 were"];
         assert_eq!(notes.len(), expected.len());
-        assert!(notes.iter().zip(expected).all(|(note, text)| note.contains(text)), "{notes:?}");
+        assert!(notes.iter().zip(expected).all(|(note, text)| note.text.contains(text)), "{notes:?}");
     }
 
     #[test]

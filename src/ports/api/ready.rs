@@ -8,7 +8,7 @@ use apolo_base::model::{DiskSpace, ShardStatus};
 
 use super::{
     ConsumerGroup, ConsumersView, PathProblemKind, ShardPhase, ShardRow, StatusView,
-    notes::{UNACKNOWLEDGED_FOR, notes},
+    notes::{UNACKNOWLEDGED_FOR, warnings},
     view::STALL_TOLD,
 };
 
@@ -65,7 +65,7 @@ pub fn readiness(view: &StatusView) -> Readiness {
     conditions.extend(view.disk.map(disk));
     conditions.extend(view.consumers.as_ref().map(|it| consumers(it, view)));
     let ready = conditions.iter().all(|condition| condition.holds);
-    Readiness { ready, conditions, notes: notes(view) }
+    Readiness { ready, conditions, notes: warnings(view).into_iter().map(|it| it.text).collect() }
 }
 
 /// Decides whether a load balancer should send the bot's processes to this node.

@@ -4,6 +4,9 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use super::Trouble;
+use apolo_base::model::HealthStatus::{Degraded, Healthy};
+
 /// The number of invalid answers in ten minutes at which Discord bans an IP address.
 pub const INVALID_BANNED: u64 = 10_000;
 
@@ -99,6 +102,10 @@ impl RestView {
 
     /// The warnings for the operator.
     pub fn notes(&self) -> Vec<String> {
+        self.warnings().into_iter().map(|it| it.text).collect()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<Trouble> {
         let most = |of: fn(&RestRouteRow) -> u64| {
             let row = self.routes.iter().filter(|row| of(row) > 0).max_by_key(|row| of(row));
             row.map_or_else(String::new, |row| format!(", most of them for {}", row.route))
@@ -127,7 +134,13 @@ impl RestView {
             let nodes = self.alone.join(", ");
             format!("REST limits are not shared with {nodes}: the leader is away, or has an older version")
         });
-        [banned, near, refused, alone].into_iter().flatten().collect()
+        let found = [
+            Trouble::of("restBanned", Degraded, banned),
+            Trouble::of("restInvalid", Degraded, near),
+            Trouble::of("note", Healthy, refused),
+            Trouble::of("restAlone", Healthy, alone),
+        ];
+        found.into_iter().flatten().collect()
     }
 }
 

@@ -10,7 +10,7 @@ use apolo_base::model::HealthStatus;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
-    /// `starved`, `botSilent`, `botDisplaced`, `clientSlow`, `botStopped`, `copyFailed`, `newRelease`,
+    /// `starved`, `botCrashes`, `botSilent`, `botDisplaced`, `clientSlow`, `botStopped`, `copyFailed`, `newRelease`,
     /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,
@@ -20,6 +20,13 @@ pub struct Trouble {
     pub level: HealthStatus,
     /// The trouble in words.
     pub text: String,
+}
+
+impl Trouble {
+    /// A trouble of no particular node, if there is a text.
+    pub(super) fn of(kind: &str, level: HealthStatus, text: Option<String>) -> Option<Self> {
+        text.map(|text| Self { kind: kind.to_owned(), node: None, level, text })
+    }
 }
 
 impl StatusView {

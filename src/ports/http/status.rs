@@ -1,5 +1,7 @@
 //! Read-only requests: the cluster, its nodes, its shards, and the history of a shard.
 
+use std::time::Duration;
+
 use axum::{
     Extension, Json, Router,
     extract::{Path, State, rejection::PathRejection},
@@ -7,13 +9,17 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use tokio::time::timeout;
 
 use super::{
     shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
-use crate::api::{HealthBody, ShardHistory, StatusView};
+use crate::api::{BOT_CRASHES, CopyStatus, HealthBody, LogsRequest, ShardHistory, StatusView};
 use apolo_base::model::ShardId;
+
+/// How long the status waits for the bot's output. A silent node must not hold it up.
+const OUTPUT_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
@@ -43,8 +49,22 @@ async fn survey_for((State(shared), Extension(kind), headers): CallerContext) ->
     let mut view = shared.source.survey().await;
     if refusal(&shared, kind, &headers).is_none() {
         shared.source.operations().name_files(&mut view);
+        add_last_error(&shared, &mut view).await;
     }
     view
+}
+
+async fn add_last_error(shared: &Shared, view: &mut StatusView) -> Option<()> {
+    let keeps_crashing = view.troubles.iter().any(|it| it.kind == BOT_CRASHES);
+    let copies = view.gateway.as_mut()?.copies.as_mut()?;
+    let crashed = copies.rows.iter().find(|it| it.status == CopyStatus::Crashed);
+    let unready = copies.rows.iter().find(|it| it.status != CopyStatus::Ready);
+    if crashed.is_some() || keeps_crashing {
+        let bot_shard = crashed.or(unready).and_then(|it| it.bot_shard);
+        let logs = shared.source.operations().logs(LogsRequest { after: String::new(), bot_shard });
+        copies.last_error = timeout(OUTPUT_WITHIN, logs).await.ok()?.ok()?.last_error();
+    }
+    Some(())
 }
 
 async fn nodes(State(shared): State<Shared>) -> Response {

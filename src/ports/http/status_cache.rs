@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use serde_json::Value;
 use tokio::{sync::Mutex, time::Instant};
 
-use crate::api::{Readiness, ShardRow, Source, StatusView, readiness};
+use crate::api::{Readiness, ShardRow, Source, StatusView, causes, readiness};
 
 /// How long a status is shared. This is half the time between two messages to a reader.
 const FRESH: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ const SIDE_SHARDS_LISTED_MAX: usize = 64;
 /// The node's status at one moment.
 #[derive(Debug)]
 pub(super) struct StatusSnapshot {
-    /// Everything except the shards.
+    /// Everything except the shards, and the causes.
     pub(super) head: Value,
     pub(super) ready: Readiness,
     /// A row that has not changed is shared with the last snapshot. Readers save memory, and can see quickly that
@@ -47,15 +47,16 @@ impl StatusCache {
             return Arc::clone(snapshot);
         }
         let mut view = source.survey().await;
-        let ready = readiness(&view);
+        let (ready, causes) = (readiness(&view), causes(&view));
         let rows = std::mem::take(&mut view.shards);
         let known = last.as_ref().map_or(&[][..], |(_, snapshot)| &snapshot.rows);
         let rows = rows.into_iter().enumerate().map(|(nth, row)| match known.get(nth) {
             Some(same) if **same == row => Arc::clone(same),
             _ => Arc::new(row),
         });
-        let snapshot = StatusSnapshot { head: without_shards(view), ready, rows: rows.collect() };
-        let snapshot = Arc::new(snapshot);
+        let mut head = without_shards(view);
+        head["causes"] = serde_json::json!(causes);
+        let snapshot = Arc::new(StatusSnapshot { head, ready, rows: rows.collect() });
         *last = Some((Instant::now(), Arc::clone(&snapshot)));
         snapshot
     }

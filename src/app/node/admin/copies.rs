@@ -44,6 +44,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
             .map_or_else(|| copy.node.to_string(), |it| it.name.clone()),
         status: status(state, copy),
         restarts: copy.report.restarts,
+        bot_restarts: copy.report.restarts,
         last_end: copy.report.last_end.clone(),
         outdated: copies.is_outdated(copy),
         usage: None,
@@ -73,6 +74,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         warnings: super::findings::warnings(state),
         last_away_ms: None,
         back_for_ms: None,
+        last_error: None,
         stopped: state.bot_stop().is_stopped(),
         hold_commands_ms: own.hold_commands_ms,
         update_obstacle: own

@@ -1,6 +1,8 @@
 //! Turns what the hosts have found out about the bot into warnings.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
 
 use apolo_base::model::{HealthStatus, NodeId};
 use apolo_consensus::state::State;
@@ -10,6 +12,9 @@ use apolo_ports::api::{GatewayView, StatusView, Trouble};
 /// The kinds of the troubles of a host's code.
 const NEW_RELEASE: &str = "newRelease";
 const COPY_FAILED: &str = "copyFailed";
+
+/// For this long, a failed copy stops an update that has no `--bot-release`. Then it is only a note.
+const FAILURE_WARNS_FOR: Duration = Duration::from_secs(60);
 
 const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
                         its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
@@ -85,18 +90,30 @@ fn without_files(state: &State, warning: &str) -> String {
     text
 }
 
-/// The hosts whose code does not work, or has not shown that it does.
-pub(in crate::app::node) fn troubles(state: &State) -> Vec<Trouble> {
+/// The hosts whose code does not work, or has not shown that it does. `failed_at` keeps when each failure was first seen.
+pub(in crate::app::node) fn troubles(
+    state: &State,
+    failed_at: &mut BTreeMap<NodeId, Instant>,
+    now: Instant,
+) -> Vec<Trouble> {
+    failed_at.retain(|id, _| state.failure_of(*id).is_some());
     let hosts = state.staying_hosts().filter_map(|(id, node)| {
         let (name, failure) = (&node.name, state.failure_of(id));
+        let of_release = state.release_of(id).and_then(|it| of_release(state, id, it));
+        let is_old =
+            failure.is_some() && now - *failed_at.entry(id).or_insert(now) >= FAILURE_WARNS_FOR;
+        let (level, advice) = if is_old && of_release.is_none() {
+            (HealthStatus::Healthy, "")
+        } else {
+            (HealthStatus::Degraded, ", so do not continue an update")
+        };
         let of_copy = |why| format!(
-            "the last copy of the bot on {name} has failed, so do not continue an update: {why}; see `apolo logs`, \
-             and after a fix restart that node or run `apolo deploy`"
+            "the last copy of the bot on {name} has failed{advice}: {why}; see `apolo logs`, and after a fix restart \
+             that node or run `apolo deploy`"
         );
-        let text = state.release_of(id).and_then(|it| of_release(state, id, it));
-        let text = text.or_else(|| failure.map(of_copy))?;
+        let text = of_release.or_else(|| failure.map(of_copy))?;
         let kind = if failure.is_some() { COPY_FAILED } else { NEW_RELEASE }.to_owned();
-        Some(Trouble { kind, node: Some(name.clone()), level: HealthStatus::Degraded, text })
+        Some(Trouble { kind, node: Some(name.clone()), level, text })
     });
     hosts.collect()
 }

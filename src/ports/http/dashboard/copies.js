@@ -1,9 +1,9 @@
 // The copies of the bot that the nodes run: where, since when, and what they use.
 
-import { Table, badge, text } from './nodes.js';
+import { Table, badge, isCutOff, isUnheard, text } from './nodes.js';
 import { NONE, bytes, number, plural, span, write } from './words.js';
 
-const BADGES = { ready: 'up', starting: 'draining', stopping: 'draining', crashed: 'lost', lost: 'lost' };
+const BADGES = { ready: 'up', starting: 'draining', stopping: 'draining', silent: 'silent', crashed: 'lost', lost: 'lost' };
 
 const at = (id) => document.getElementById(id);
 
@@ -26,21 +26,35 @@ export class Copies {
       { label: 'Up', number: true, read: text(({ usage }) => (usage ? span(usage.uptimeMs) : NONE)) },
       { label: 'Memory', number: true, read: text(memory) },
       { label: 'Processor', number: true, read: text(processor) },
-      { label: 'Restarts', number: true, read: text((row) => number(row.restarts)) },
+      { label: 'Restarts', number: true, read: text((row) => number(row.botRestarts ?? row.restarts)) },
       { label: 'Last end', read: text((row) => row.lastEnd ?? NONE) },
     ]);
   }
 
-  render({ gateway }) {
-    const copies = gateway?.copies;
+  render(status) {
+    const copies = status.gateway?.copies;
     at('copies').hidden = at('away-tile').hidden = !copies;
     // The shards' failover is only a part of what the bot's users notice.
     at('failover').parentElement.hidden = Boolean(copies);
     if (!copies) return;
-    const { ready, wanted, hosts, rows, lastAwayMs, backForMs } = copies;
-    write(at('copies-under'), `${number(ready)} of ${plural(wanted, 'copy', 'copies')} ready; ${plural(hosts.length, 'node')} can run it`);
-    write(at('away'), lastAwayMs ? span(lastAwayMs) : 'never');
-    write(at('away-under'), lastAwayMs ? `until ${span(backForMs)} ago` : 'since this node started');
+    const { wanted, hosts, lastAwayMs, backForMs } = copies;
+    const hangs = (row) => status.troubles?.some((it) => it.kind === 'botSilent' && it.node === row.node);
+    const doubt = (row) => (isUnheard(status, row.node) ? 'unknown' : hangs(row) ? 'silent' : 'ready');
+    const rows = copies.rows.map((row) => (row.status === 'ready' ? { ...row, status: doubt(row) } : row));
+    const isKnown = !isCutOff(status) && rows.every((row) => row.status !== 'unknown');
+    const ready = `${number(copies.ready)} of ${plural(wanted, 'copy', 'copies')} ready`;
+    write(at('copies-under'), `${ready}${isKnown ? '' : ', as last known'}; ${plural(hosts.length, 'node')} can run it`);
+    const [away, under] = !isKnown ? ['unknown', 'this node has no news of it']
+      : isAway(status) ? ['now', 'it gets no events, or does not answer']
+        : lastAwayMs ? [span(lastAwayMs), `until ${span(backForMs)} ago`] : ['never', 'since this node started'];
+    write(at('away'), away);
+    write(at('away-under'), under);
+    at('away').classList.toggle('bad', away === 'now');
     this.table.fill(rows, (row, nth) => nth);
   }
+}
+
+// A bot on the WebSocket API has no bot shards, and never counts as ready.
+function isAway({ gateway: { total, copies }, troubles = [] }) {
+  return (total > 0 && copies.ready < copies.wanted) || troubles.some((it) => ['noBot', 'botCrashes', 'botSilent', 'botStopped'].includes(it.kind));
 }

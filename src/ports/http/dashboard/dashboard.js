@@ -4,10 +4,10 @@ import { renderCommands } from './commands.js';
 import { Copies } from './copies.js';
 import { Details } from './details.js';
 import { Gateway } from './gateway.js';
-import { verdict } from './health.js';
+import { BotError, renderCauses, verdict } from './health.js';
 import { Jobs } from './jobs.js';
 import { ShardMap } from './map.js';
-import { Nodes } from './nodes.js';
+import { Nodes, isCutOff, isUnheard } from './nodes.js';
 import { Reshard } from './reshard.js';
 import { Rest } from './rest.js';
 import { Shards } from './shards.js';
@@ -22,10 +22,10 @@ const RATES_MAX = 120;
 const at = (id) => document.getElementById(id);
 
 let status = null;
-let ready = null;
 let rates = [];
 let asked = false;
 
+const botError = new BotError();
 const shards = new Shards();
 const nodes = new Nodes();
 const copies = new Copies();
@@ -48,19 +48,16 @@ const main = new Stream('/api/v1/status/stream', {
     const other = status && (status.node.id !== view.node.id || view.node.uptimeMs < status.node.uptimeMs);
     view.nodes?.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
     status = view;
+    shards.doubt((view.nodes ?? []).map((it) => it.name).filter((name) => isUnheard(view, name)));
     // Rows of shards come together with the status. If none came, no shard has received an event, and the rates must
     // fall.
     if (performance.now() - shards.at > 2_500) shards.at = performance.now();
-    rates = [...rates, shards.rateOfAll()].slice(-RATES_MAX);
+    rates = isCutOff(view) ? [] : [...rates, shards.rateOfAll()].slice(-RATES_MAX);
     if (other && !events.closed) events.open();
     soon();
   },
   shards: (message) => {
     shards.take(message);
-    soon();
-  },
-  ready: (readiness) => {
-    ready = readiness;
     soon();
   },
 }, { watch: true, opened: () => { if (main?.lastAt && !events.closed) events.open(); } });
@@ -108,7 +105,7 @@ function renderLink() {
 }
 
 function judged() {
-  return verdict(status, ready, shards.counts);
+  return verdict(status, shards.counts);
 }
 
 function renderVerdict() {
@@ -117,17 +114,9 @@ function renderVerdict() {
   document.body.dataset.level = level;
   const shown = stale ? (status ? `Unknown; was ${title.toLowerCase()}` : 'Unknown') : title;
   write(at('verdict-title'), shown);
-  items(at('reasons'), reasons);
-  items(at('notes'), notes);
-  say(stale, stale ? 'The page is stale: the node does not answer.' : `${title}. ${reasons[0] ?? ''}`, shown);
-}
-
-function items(box, texts) {
-  texts.forEach((text, index) => {
-    if (!box.children[index]) box.append(document.createElement('li'));
-    write(box.children[index], text);
-  });
-  while (box.children.length > texts.length) box.lastChild.remove();
+  renderCauses(at('reasons'), botError.addTo(reasons));
+  renderCauses(at('notes'), notes);
+  say(stale, stale ? 'The page is stale: the node does not answer.' : `${title}. ${reasons[0]?.text ?? ''}`, shown);
 }
 
 // Tells screen readers about a new verdict once it has lasted for a moment.
@@ -148,7 +137,7 @@ function titles() {
   const { title, level } = judged();
   const health = status?.health;
   const sign = { healthy: '✓', degraded: '▲', critical: '✖' }[level] ?? '…';
-  const figures = health ? ` ${health.readyShards}/${health.totalShards}` : '';
+  const figures = health && !isCutOff(status) ? ` ${health.readyShards}/${health.totalShards}` : '';
   const name = status?.botName ? `${status.botName} – apolo` : 'apolo';
   const wanted = stale ? `? stale – ${name}` : `${sign}${figures} ${title.toLowerCase()} – ${name}`;
   if (document.title !== wanted) document.title = wanted;
@@ -159,12 +148,12 @@ function renderFigures() {
   write(at('bot'), botName ?? (application ? `application ${application}` : ''));
   write(at('seen'), `seen from ${node.name || 'this node'}${node.version ? ` · ${release(node)}` : ''} · up ${span(node.uptimeMs)}`);
 
-  write(at('ready-shards'), health ? number(health.readyShards) : NONE);
+  write(at('ready-shards'), isCutOff(status) ? 'unknown' : health ? number(health.readyShards) : NONE);
   const owners = (status.nodes ?? []).filter((it) => it.shards > 0).length;
   write(at('ready-under'), health ? `of ${number(health.totalShards)}, on ${plural(owners, 'node')}` : 'total not known yet');
   write(at('guilds'), health ? compact(health.totalGuilds) : NONE);
   write(at('members'), health ? `${compact(health.totalMembers)} members` : '');
-  write(at('rate'), rate(rates.at(-1)));
+  write(at('rate'), isCutOff(status) ? 'unknown' : rate(rates.at(-1)));
   renderRates();
 
   write(at('identifies'), identifies ? number(identifies.remaining) : NONE);

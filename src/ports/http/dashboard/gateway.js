@@ -1,6 +1,6 @@
 // The bot's processes on the cluster's gateway: the bot shards, and the processes that wait for one.
 
-import { Table, badge, text } from './nodes.js';
+import { Table, badge, isUnheard, text } from './nodes.js';
 import { NONE, bytes, milliseconds, number, plural, write } from './words.js';
 
 // A bot shard whose oldest event has waited this long is behind, as in `apolo status`.
@@ -27,18 +27,6 @@ const marked = (read, isBad) => ({ backlog }, cell) => {
   write(cell, read(backlog));
 };
 
-// Why events don't reach the bot now, or reach it late, in sentences.
-export function troubles(gateway) {
-  if (!gateway?.total) return [];
-  const { total, connected, bypassedBy, backlog } = gateway;
-  const without = total - connected;
-  return [
-    without > 0 && `${number(without)} of ${plural(total, 'bot shard')} ${without === 1 ? 'has' : 'have'} no connected process.`,
-    bypassedBy.length > 0 && `${plural(bypassedBy.length, 'node')} ${bypassedBy.length === 1 ? 'sends its' : 'send their'} events to another kind of process.`,
-    backlog.oldestMs >= BEHIND_MS && 'Events have waited for the bot for over a minute.',
-  ].filter(Boolean);
-}
-
 export class Gateway {
   constructor() {
     this.shards = new Table(at('bot-shards').tBodies[0], [
@@ -57,7 +45,8 @@ export class Gateway {
     ]);
   }
 
-  render({ gateway }) {
+  render(status) {
+    const { gateway } = status;
     at('gateway').hidden = !gateway;
     if (!gateway) return;
     const { url, total, connected, backlog, botShards, waiting, waitingCount } = gateway;
@@ -65,7 +54,8 @@ export class Gateway {
     write(at('gateway-sum'), !total ? 'No bot is connected to the gateway.'
       : `${number(connected)} of ${number(total)} connected. Backlog: ${plural(backlog.events, 'event')}, ${bytes(backlog.bytes)}. Dropped: ${number(backlog.dropped)}.${some(botShards, total)}`);
     at('bot-shards').parentElement.hidden = !botShards.length;
-    this.shards.fill(botShards, (row) => row.botShard);
+    const isOld = (row) => row.status === 'connected' && isUnheard(status, row.process?.node);
+    this.shards.fill(botShards.map((row) => (isOld(row) ? { ...row, status: 'unknown' } : row)), (row) => row.botShard);
     at('waiters').hidden = !waiting.length;
     write(at('waiters-sum'), `${plural(waitingCount, 'process', 'processes')}.${some(waiting, waitingCount)}`);
     this.waiting.fill(waiting, (row, nth) => nth);

@@ -1,76 +1,78 @@
-// Judges the state of the cluster, and gives the reasons in sentences. Pure.
+// Shows the causes that the node has worked out.
 
-import { troubles } from './gateway.js';
-import { silent } from './nodes.js';
-import { restTroubles } from './rest.js';
-import { STATES } from './states.js';
-import { number, plural } from './words.js';
+import { element, number, plural, write } from './words.js';
 
-const LEVELS = ['healthy', 'degraded', 'critical'];
 const TITLES = { healthy: 'Healthy', degraded: 'Degraded', critical: 'Critical', waiting: 'Waiting', unknown: 'Connecting' };
 
-// Conditions of `/ready` that this file describes in its own words.
-const SAID_HERE = new Set(['member', 'halt', 'draining']);
+// The kinds of causes for which the bot's output may have an error.
+const CRASHES = ['botCrashes', 'copyEnded', 'botShardEnded'];
 
-export function verdict(status, ready, counts) {
+// How often the bot's error is read again. The node has to collect the output of all nodes for it.
+const ERROR_EVERY_MS = 5_000;
+
+const at = (id) => document.getElementById(id);
+
+export function verdict(status, counts) {
   if (!status) return { level: 'unknown', title: TITLES.unknown, reasons: [], notes: [] };
-  const name = status.node?.name || 'this node';
-  const grave = (status.troubles ?? []).filter((it) => it.level !== 'healthy');
-  const notes = (ready?.notes ?? []).filter((note) => !grave.some((it) => it.text === note));
-  if (status.waiting) {
-    const reasons = [`${name} has not started yet: ${status.waiting}`, ...grave.map(sentence)];
-    return { level: 'waiting', title: TITLES.waiting, reasons, notes };
+  const { nodes = [], waiting } = status;
+  const names = [status.node, ...nodes].map((it) => it.name);
+  const causes = (status.causes ?? []).map((it) => ({ ...it, text: sentence(it.text, names) }));
+  const [reasons, notes] = [false, true].map((isNote) => causes.filter((it) => (it.level === 'healthy') === isNote));
+  for (const { name, drains, lost } of nodes) {
+    if (drains && !lost && !(status.draining && name === status.node.name)) notes.push({ text: `${name} is handing off its shards.` });
+  }
+  if (counts.behind) notes.push({ text: `${plural(counts.behind, 'shard')} wait${counts.behind === 1 ? 's' : ''} for handlers to catch up.` });
+  const level = waiting ? 'waiting' : reasons[0]?.level ?? 'healthy';
+  return { level, title: TITLES[level], reasons: reasons.length ? reasons : [{ text: calm(status) }], notes };
+}
+
+// Fills a list with causes. An unchanged list is left alone, so that its text can be selected.
+export function renderCauses(box, causes) {
+  const of = JSON.stringify(causes);
+  if (box.dataset.of === of) return;
+  box.dataset.of = of;
+  box.replaceChildren(...causes.map(({ text, error, step }) => element('li', {}, ...withCode(text),
+    error ? element('samp', {}, error) : null, step ? element('span', { class: 'step' }, ' ', ...withCode(step)) : null)));
+}
+
+// The bot's last error. Like its logs, it needs the API token, which this page keeps only in memory.
+export class BotError {
+  constructor() {
+    Object.assign(this, { token: null, text: null, readAt: 0 });
+    at('error-unlock').addEventListener('submit', (event) => {
+      event.preventDefault();
+      Object.assign(this, { token: at('error-token').value.trim(), readAt: 0 });
+      at('error-token').value = '';
+    });
   }
 
-  const found = [];
-  const add = (level, text) => found.push({ level, text });
-  if (status.halted) {
-    const { code, shard, advice } = status.halted;
-    add('critical', `Identifies are halted: Discord closed shard ${shard} with ${code}. ${advice}`);
-  }
-  // Lost nodes follow below, with their shards.
-  for (const it of grave.filter(({ kind }) => kind !== 'lost')) add(it.level, sentence(it));
-  // A node with a lease delivers events, even without a leader or a disk.
-  const failing = (ready?.conditions ?? []).filter((it) => !it.holds && !SAID_HERE.has(it.name));
-  for (const { name: what, detail } of failing) add(what === 'lease' ? 'critical' : 'degraded', `${name}, ${what}: ${detail}`);
-  const said = new Set(failing.map((it) => it.name));
-  if (status.storeFailure && !said.has('store')) add('degraded', `${name}, store: ${status.storeFailure}`);
-  if (!status.leader && !said.has('leader')) add('degraded', 'No leader is known.');
-
-  for (const node of status.nodes ?? []) {
-    const owned = node.shards ? ` and still owns ${plural(node.shards, 'shard')}` : '';
-    if (node.lost) add('degraded', `${node.name} is lost${owned}.`);
-    else if (silent(node) && !grave.some((it) => it.kind === 'silent' && it.node === node.name)) notes.push(`${node.name} does not answer ${name}.`);
-    if (node.drains && !node.lost) notes.push(`${node.name} is handing off its shards.`);
-  }
-  if (status.draining && !(status.nodes ?? []).some((it) => it.drains && it.name === name)) {
-    notes.push(`${name} is handing off its shards, and will stop.`);
+  // Returns the causes, with the error if one of them is a crash.
+  addTo(causes) {
+    const crash = causes.find((it) => CRASHES.includes(it.kind));
+    if (!crash) this.text = null;
+    else if (this.token && Date.now() - this.readAt > ERROR_EVERY_MS) this.read();
+    at('error-unlock').hidden = !crash || Boolean(this.text);
+    return causes.map((it) => (it === crash ? { ...it, error: this.text } : it));
   }
 
-  for (const text of [...troubles(status.gateway), ...restTroubles(status.rest)]) add('degraded', text);
-
-  const health = status.health;
-  if (!health) add('degraded', 'The number of shards is not known yet.');
-  else if (health.readyShards < health.totalShards) {
-    const parts = STATES.filter((state) => state.name !== 'ready' && state.name !== 'behind' && counts[state.name])
-      .map((state) => `${number(counts[state.name])} ${state.label}`);
-    const missing = health.totalShards - health.readyShards;
-    const which = parts.length ? `: ${parts.join(', ')}` : '';
-    add('degraded', `${number(missing)} of ${plural(health.totalShards, 'shard')} ${missing === 1 ? 'is' : 'are'} not connected${which}.`);
+  async read() {
+    this.readAt = Date.now();
+    const headers = { authorization: `Bearer ${this.token}` };
+    const view = await fetch('/api/v1/cluster', { headers }).then((it) => it.json()).catch(() => null);
+    this.text = view?.gateway?.copies?.lastError ?? this.text;
+    write(at('error-said'), this.text ? '' : 'The token is wrong, or the bot has printed nothing.');
   }
-  if (counts.behind) notes.push(`${plural(counts.behind, 'shard')} wait${counts.behind === 1 ? 's' : ''} for handlers to catch up.`);
+}
 
-  const worst = Math.max(LEVELS.indexOf(health?.status ?? 'degraded'), ...found.map((it) => LEVELS.indexOf(it.level)));
-  const level = LEVELS[Math.max(0, worst)];
-  found.sort((a, b) => LEVELS.indexOf(b.level) - LEVELS.indexOf(a.level));
-  const reasons = found.map((it) => it.text);
-  if (!reasons.length) reasons.push(calm(status));
-  return { level, title: TITLES[level], reasons, notes };
+// Commands stand between backticks.
+function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, nth) => (nth % 2 ? element('code', {}, part) : part));
 }
 
 // A node's name keeps its case.
-function sentence({ node, text }) {
-  return `${node && text.startsWith(`${node} `) ? text : text[0].toUpperCase() + text.slice(1)}.`;
+function sentence(text, names) {
+  const start = names.includes(text.split(/[ ,]/)[0]) ? text : text[0].toUpperCase() + text.slice(1);
+  return start.endsWith('.') ? start : `${start}.`;
 }
 
 function calm({ health, nodes = [], leader }) {

@@ -41,6 +41,12 @@ export const text = (read) => (item, cell) => write(cell, read(item));
 // Every node that answers reports its version.
 export const silent = (node) => !node.lost && node.version === undefined;
 
+// A member without a lease hears of no changes, and delivers no events.
+export const isCutOff = (status) => status.lease === false && !status.waiting;
+
+// Whether the status has only old news of what runs on this node.
+export const isUnheard = (status, name) => isCutOff(status) || (status.nodes ?? []).some((it) => it.name === name && silent(it));
+
 // A node's condition, as a CSS class and a word. The worst one counts.
 function condition(node) {
   if (node.lost) return ['lost', 'lost'];
@@ -95,7 +101,7 @@ export class Nodes {
         ? `${node.name} knows no members yet. A cluster forms once exactly --expect empty nodes can reach each other; if one exists already, this node joins it. Start the other nodes with the same settings, and open their UDP ports.`
         : 'This node knows no members yet.');
     }
-    const lead = !nodes.length ? '' : leader ? `${leader} leads, term ${number(term)}` : 'no leader is known';
+    const lead = !nodes.length ? '' : leader ? `${leader} ${isCutOff(status) ? 'led last' : 'leads'}, term ${number(term)}` : 'no leader is known';
     write(this.under, target ? `${lead}; target: ${plural(target.shardsPerNode, 'shard')} a node` : lead);
     this.nodes.fill(nodes.map((it) => (it.id === node.id
       ? { ...it, version: it.version ?? node.version, commit: node.commit, uptimeMs: it.uptimeMs ?? node.uptimeMs } : it)), (it) => it.id);

@@ -16,14 +16,6 @@ const marked = (read, isBad) => (row, cell) => {
   write(cell, number(read(row)));
 };
 
-// Why the bot's requests fail, or are about to, in sentences.
-export function restTroubles(rest) {
-  return [
-    rest?.banned.length > 0 && `Discord has banned the address of ${rest.banned.join(', ')}.`,
-    rest?.invalid >= INVALID_NEAR && "The bot's REST requests are near Discord's ban.",
-  ].filter(Boolean);
-}
-
 export class Rest {
   constructor() {
     this.routes = new Table(at('routes').tBodies[0], [

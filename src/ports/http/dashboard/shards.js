@@ -19,6 +19,7 @@ export class Shards {
     this.total = null;
     this.counts = Object.fromEntries(STATES.map((state) => [state.name, 0]));
     this.changed = new Set();
+    this.unheard = new Set();
     this.at = null;
   }
 
@@ -35,7 +36,7 @@ export class Shards {
       const id = row.shard;
       if (!Number.isInteger(id) || id < 0 || (this.total !== null && id >= this.total)) continue;
       const before = this.rows[id];
-      const state = stateOf(row);
+      const state = stateOf(row) === 'ready' && this.unheard.has(row.node) ? 'unknown' : stateOf(row);
       if (before) this.counts[before.state] -= 1;
       this.counts[state] += 1;
       const moved = Boolean(before) && (before.row.node ?? NOBODY) !== (row.node ?? NOBODY);
@@ -43,6 +44,13 @@ export class Shards {
       const [from, mark] = samples(before, row, at);
       this.rows[id] = { row, state, at, from, mark, movedAt: moved ? at : before?.movedAt };
     }
+  }
+
+  // Names the owners whose shards must not be shown as ready.
+  doubt(owners) {
+    if (owners.join() === [...this.unheard].join()) return;
+    this.unheard = new Set(owners);
+    this.take({ rows: this.rows.filter(Boolean).map((it) => it.row) });
   }
 
   drop(id) {

@@ -7,6 +7,7 @@ export const STATES = [
   { name: 'starting', label: 'starting', hint: 'not connected yet' },
   { name: 'down', label: 'down', hint: 'dead, parked or halted' },
   { name: 'unassigned', label: 'unassigned', hint: 'no node owns it' },
+  { name: 'unknown', label: 'unknown', hint: 'was ready, but this node has no news of it' },
 ];
 
 export const PHASES = {

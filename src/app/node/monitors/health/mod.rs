@@ -2,11 +2,12 @@
 //!
 //! Once a second, voters ask all nodes, and the others ask the voters (`rounds`, `wire`). A node passes on what it has
 //! heard, so one broken link hides nothing. No leader and no disk take part. `commands` and `troubles` judge the result,
-//! and `delays` measures this process. This informs people, and fails no probe. It moves nothing, but the deadline of a
-//! bot's start uses two of the signs.
+//! `crashes` counts the bot's restarts, and `delays` measures this process. This informs people, and fails no probe. It
+//! moves nothing, but the deadline of a bot's start uses two of the signs.
 
 mod absence;
 mod commands;
+mod crashes;
 mod delays;
 mod losses;
 mod rounds;
@@ -62,6 +63,7 @@ pub(in crate::app::node) struct HealthMonitor {
 struct KnownHealth {
     absence: absence::BotAbsence,
     doubted: absence::DoubtedClaims,
+    crashes: crashes::CrashHistory,
     delays: Delays,
     /// The last signs of the other nodes, and when they were measured.
     heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
@@ -110,6 +112,10 @@ impl HealthMonitor {
         let (own, known) = (self.connections.usages(), self.known());
         copies.last_away_ms = known.absence.last.map(|(_, span)| whole_millis(span));
         copies.back_for_ms = known.absence.last.map(|(at, _)| whole_millis(at.elapsed()));
+        for row in &mut copies.rows {
+            let count = known.crashes.restarts.counts.get(&row.bot_shard.unwrap_or_default());
+            row.bot_restarts = count.map_or(row.restarts, |it| row.restarts.max(*it));
+        }
         let fresh = known.heard.iter().filter(|(_, (at, _))| at.elapsed() < SILENT_FROM);
         for (id, usages) in fresh.map(|(id, (_, it))| (id, &it.copies)).chain([(&self.me, &own)]) {
             let name = state.nodes().get(id).map(|it| &it.name);
@@ -137,6 +143,7 @@ impl HealthMonitor {
             interactions,
             nodes: others.chain([own]).collect(),
             bot_name: known.bot_name.clone(),
+            restarts: Some(known.crashes.restarts.clone()).filter(|it| !it.counts.is_empty()),
         }
     }
 
@@ -193,6 +200,7 @@ impl HealthMonitor {
         self.interactions.table().take_rows(&report.interactions, asked);
         let mut known = self.known();
         known.bot_name = known.bot_name.take().or(report.bot_name);
+        known.crashes.take(report.restarts.unwrap_or_default());
         for (node, age_ms, signs) in report.nodes {
             let Some(at) = asked.checked_sub(Duration::from_millis(age_ms)) else { continue };
             if node != self.me && known.heard.get(&node).is_none_or(|(last, _)| *last < at) {

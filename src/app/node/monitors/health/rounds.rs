@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -54,6 +57,7 @@ struct HealthRounds {
     history: CommandHistory,
     leaderless_since: Option<Instant>,
     botless_since: Option<Instant>,
+    failed_at: BTreeMap<NodeId, Instant>,
     /// The kind and the node of each logged trouble, and when it was last seen.
     logged: BTreeMap<(String, Option<String>), Instant>,
 }
@@ -84,16 +88,29 @@ impl HealthMonitor {
             history: CommandHistory::default(),
             leaderless_since: None,
             botless_since: None,
+            failed_at: BTreeMap::new(),
             logged: BTreeMap::new(),
         };
         // On the node's own threads, so that a busy bot can't make other nodes look silent.
         let asking = vital("the task that asks for the nodes' health", rounds.run());
         threads.spawn(stop.clone().run_until_cancelled_owned(asking));
+        let counting = self.clone().count_crashes(member.raft.cluster_states());
+        let counting = vital("the task that counts the bot's crashes", counting);
+        threads.spawn(stop.clone().run_until_cancelled_owned(counting));
         let measuring = vital(
             "the task that measures delays",
             self.clone().measure(member.raft.beat().clone()),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
+    }
+
+    /// Looks at every state, because a copy can come, crash and go between two rounds.
+    async fn count_crashes(self, mut states: watch::Receiver<Arc<State>>) {
+        states.mark_changed();
+        while states.changed().await.is_ok() {
+            let state = Arc::clone(&states.borrow_and_update());
+            self.known().crashes.observe(&state, Instant::now());
+        }
     }
 }
 
@@ -118,7 +135,11 @@ impl HealthRounds {
             }
             let commands = self.judge_commands(now).filter(|_| hears_all);
             let mut troubles = self.observe(commands, hears_all, now).troubles();
-            troubles.extend(findings::troubles(&self.state()));
+            let state = self.state();
+            troubles.extend(findings::troubles(&state, &mut self.failed_at, now));
+            if !state.bot_stop().is_stopped() {
+                troubles.extend(self.monitor.known().crashes.trouble(now));
+            }
             // 3. Tell.
             self.log(&troubles, now);
             self.show(commands, troubles);
@@ -216,13 +237,17 @@ impl HealthRounds {
         nodes
     }
 
-    /// Logs the troubles of this node and of the whole. Other nodes log their own, and the leader logs losses.
+    /// Logs the causes among the troubles of this node and of the whole. Other nodes log their own, and the leader logs losses.
     fn log(&mut self, troubles: &[Trouble], now: Instant) {
         let own = self.state().nodes().get(&self.raft.id()).map(|node| node.name.clone());
-        for Trouble { kind, node, text, .. } in troubles {
+        for trouble @ Trouble { kind, node, text, .. } in troubles {
             let is_own = node.is_none() || *node == own && kind != "lost";
-            if is_own && self.logged.insert((kind.clone(), node.clone()), now).is_none() {
-                warn!(kind, "{text}");
+            let key = (kind.clone(), node.clone());
+            if let Some(seen) = self.logged.get_mut(&key) {
+                *seen = now;
+            } else if is_own && !trouble.follows_from(troubles) {
+                self.logged.insert(key, now);
+                warn!(kind, step = trouble.step(), "{text}");
             }
         }
         self.logged.retain(|(kind, _), seen| {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::losses::RecentLoss;
+use super::{crashes::RestartCounts, losses::RecentLoss};
 use apolo_base::model::{CopyUsage, NodeId, whole_millis};
 use apolo_consensus::store::Pulse;
 use apolo_discord::gateway::InteractionRow;
@@ -24,6 +24,8 @@ pub(in crate::app::node) struct HealthReport {
     /// Each node's last signs, with their age in milliseconds.
     pub(super) nodes: Vec<(NodeId, u64, NodeSigns)>,
     pub(super) bot_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restarts: Option<RestartCounts>,
 }
 
 /// What only a node itself can measure.

@@ -1,0 +1,151 @@
+//! Counts the bot's restarts over all its copies, and notices that it crashes at each start. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::troubles::trouble;
+use apolo_base::model::{HealthStatus, LogIndex};
+use apolo_consensus::state::State;
+use apolo_consensus::state::copies::{Copies, StartReason};
+use apolo_ports::api::{BOT_CRASHES, Trouble, list_names};
+
+/// So many crashes in a row are no accident. A copy moves after as many.
+const STREAK_MIN: u32 = 3;
+
+/// A streak ends after this time without a crash. It is twice the longest pause before a restart.
+const STREAK_GAP_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct CrashHistory {
+    seen: Arc<Copies>,
+    applied: LogIndex,
+    pub(super) restarts: RestartCounts,
+    streaks: BTreeMap<u32, CrashStreak>,
+}
+
+/// The crashes and failovers of each bot shard. Nodes pass them on, so they last for as long as any node runs.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct RestartCounts {
+    /// No later entry of the log is counted.
+    until: LogIndex,
+    pub(super) counts: BTreeMap<u32, u32>,
+}
+
+#[derive(Debug)]
+struct CrashStreak {
+    count: u32,
+    first: Instant,
+    last: Instant,
+    nodes: BTreeSet<String>,
+}
+
+impl CrashHistory {
+    /// Takes the next state.
+    pub(super) fn observe(&mut self, state: &State, now: Instant) {
+        self.applied = state.applied();
+        self.streaks.retain(|_, it| now - it.last < STREAK_GAP_MAX);
+        let before = std::mem::replace(&mut self.seen, Arc::clone(state.copies()));
+        for (id, copy) in &state.copies().placed {
+            let (was, shard) = (before.placed.get(id), copy.bot_shard.map_or(0, |it| it.index));
+            let ends = copy.report.restarts.saturating_sub(was.map_or(0, |it| it.report.restarts));
+            let restarts = ends + u32::from(was.is_none() && copy.reason == StartReason::Loss);
+            if restarts > 0 {
+                *self.restarts.counts.entry(shard).or_default() += restarts;
+                self.restarts.until = self.applied;
+            }
+            // A node that has just started also sees ends after which the bot has worked.
+            let crashes = ends.min(copy.report.ends_since_ready);
+            if crashes > 0 {
+                let new = CrashStreak { count: 0, first: now, last: now, nodes: BTreeSet::new() };
+                let streak = self.streaks.entry(shard).or_insert(new);
+                (streak.count, streak.last) = (streak.count + crashes, now);
+                streak.nodes.extend(state.nodes().get(&copy.node).map(|it| it.name.clone()));
+            }
+        }
+    }
+
+    /// Takes another node's counts, unless they have restarts that this node is still going to see.
+    pub(super) fn take(&mut self, other: RestartCounts) {
+        if other.until <= self.applied {
+            self.restarts.until = self.restarts.until.max(other.until);
+            for (shard, count) in other.counts {
+                let own = self.restarts.counts.entry(shard).or_default();
+                *own = count.max(*own);
+            }
+        }
+    }
+
+    /// The bot shards that keep crashing, until they are ready.
+    pub(super) fn trouble(&self, now: Instant) -> Option<Trouble> {
+        let ready = self.seen.placed.values().filter(|it| it.report.is_ready);
+        let ready: BTreeSet<_> = ready.map(|it| it.bot_shard.map_or(0, |it| it.index)).collect();
+        let lasting = self.streaks.iter().filter(|(shard, it)| {
+            it.count >= STREAK_MIN && now - it.last < STREAK_GAP_MAX && !ready.contains(*shard)
+        });
+        let (shards, streaks): (Vec<u32>, Vec<&CrashStreak>) = lasting.unzip();
+        let seconds = (now - streaks.iter().map(|it| it.first).min()?).as_secs().max(1);
+        let what = match shards[..] {
+            _ if shards.len() >= self.seen.wanted().count() => "the bot crashes".to_owned(),
+            [only] => format!("bot shard {only} crashes"),
+            _ => format!("{} bot shards crash", shards.len()),
+        };
+        let nodes: BTreeSet<_> = streaks.iter().flat_map(|it| &it.nodes).collect();
+        let nodes = list_names(nodes.into_iter().map(String::as_str));
+        let count: u32 = streaks.iter().map(|it| it.count).sum();
+        let text = format!("{what} at each start, on {nodes}; {count} crashes in {seconds} s");
+        Some(trouble(BOT_CRASHES, HealthStatus::Degraded, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use apolo_consensus::state::copies::{CopyCommand, CopyReport, fixtures::Hosts};
+
+    /// Two crashes on each of two nodes, a second apart.
+    fn crashed(start: Instant) -> (Hosts, CrashHistory) {
+        let (mut hosts, mut history) = (Hosts::new(0, false), CrashHistory::default());
+        for node in 1..=2 {
+            let id = hosts.start_on(node)[0];
+            let report = CopyReport { restarts: 2, ends_since_ready: 2, ..CopyReport::default() };
+            hosts.change(CopyCommand::Report(id, report));
+            assert_eq!(history.trouble(start), None);
+            history.observe(&hosts.0, start + Duration::from_secs(node));
+            hosts.change(CopyCommand::Ended(id));
+        }
+        (hosts, history)
+    }
+
+    #[test]
+    fn crashes_add_up_over_copies_and_are_a_trouble_until_the_bot_is_ready() {
+        let start = Instant::now();
+        let ((mut hosts, mut history), now) = (crashed(start), start + Duration::from_secs(5));
+        let text = "the bot crashes at each start, on node-1 and node-2; 4 crashes in 4 s";
+        assert_eq!(history.trouble(now).unwrap().text, text);
+        assert_eq!(history.trouble(now + STREAK_GAP_MAX), None);
+
+        let id = hosts.start_on(3)[0];
+        hosts.change(CopyCommand::Report(id, CopyReport { is_ready: true, ..Default::default() }));
+        history.observe(&hosts.0, now);
+
+        assert_eq!((history.trouble(now), history.restarts.counts[&0]), (None, 4));
+    }
+
+    #[test]
+    fn a_new_node_takes_the_counts_only_after_it_has_caught_up() {
+        let counts = RestartCounts { until: LogIndex(9), counts: BTreeMap::from([(0, 4)]) };
+        let taken = [8, 9].map(|applied| {
+            let mut new = CrashHistory { applied: LogIndex(applied), ..CrashHistory::default() };
+            new.take(counts.clone());
+            new.restarts.counts.get(&0).copied()
+        });
+
+        assert_eq!(taken, [None, Some(4)]);
+    }
+}
