@@ -7,7 +7,6 @@ import { json } from 'node:stream/consumers';
 const PAGE = new URL('../../src/ports/http/dashboard/', import.meta.url);
 const STYLE = new URL('../../src/base/page_style/', import.meta.url);
 const TYPES = { html: 'text/html; charset=utf-8', css: 'text/css; charset=utf-8', js: 'text/javascript; charset=utf-8', svg: 'image/svg+xml' };
-const CONDITIONS = ['member', 'lease', 'leader', 'store', 'draining', 'halt', 'shards'];
 
 export class Mock {
   constructor({ nodes = 3, shards = 48 * nodes, tickMs = 1_000, names = (n) => `apolo-${n}`, seed = 7 } = {}) {
@@ -35,7 +34,7 @@ export class Mock {
         { name: 'bot', required: true, consumers: 2, waiting: 4, unacknowledged: 31, oldestMs: 120 },
         { name: 'audit', required: false, consumers: 1, waiting: 0, unacknowledged: 2, oldestMs: 15 }] },
     };
-    this.ready = { ready: true, conditions: CONDITIONS.map((name) => ({ name, holds: true, detail: '' })), notes: [] };
+    this.causes = [];
   }
 
   row(shard, node) {
@@ -65,6 +64,11 @@ export class Mock {
     this.asked.push(path);
     if (path === '/api/v1/jobs') {
       await this.answerJobs(request, response);
+      return;
+    }
+    if (path === '/api/v1/cluster') {
+      const copies = request.headers.authorization === 'Bearer right' ? { lastError: 'Error: <b>no module</b>' } : {};
+      response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify({ gateway: { copies } }));
       return;
     }
     const stream = { '/api/v1/status/stream': 'status', '/api/v1/events': 'events' }[path];
@@ -133,12 +137,12 @@ export class Mock {
     const { gateway } = this.view;
     gateway.backlog = { events: 2_310, bytes: 3_400_000, oldestMs: 41_000, dropped: 12 };
     gateway.connected -= 1;
+    this.cause('degraded', `no process is connected for bot shard ${n}`);
     Object.assign(gateway.botShards[n], { status: 'missing', process: null, backlog: gateway.backlog });
   }
 
   sendAll(response) {
     send(response, 'status', this.seen());
-    send(response, 'ready', this.ready);
     const total = this.shards.length;
     for (let at = 0; at < total || at === 0; at += 1_000) send(response, 'shards', { total, rows: this.shards.slice(at, at + 1_000) });
   }
@@ -151,7 +155,8 @@ export class Mock {
     const sum = (key) => this.shards.reduce((all, row) => all + row[key], 0);
     const health = total === 0 ? null : { status: ready === total ? 'healthy' : ready * 2 >= total ? 'degraded' : 'critical',
       totalShards: total, readyShards: ready, totalGuilds: sum('guilds'), totalMembers: sum('members') };
-    return { ...this.view, health, nodes: this.nodes, node: { ...this.view.node, uptimeMs: Date.now() - this.startedAt } };
+    const lost = this.nodes.filter((node) => node.lost).map(({ name }) => ({ kind: 'lost', level: 'degraded', text: `${name} is lost` }));
+    return { ...this.view, causes: [...this.causes, ...lost], health, nodes: this.nodes, node: { ...this.view.node, uptimeMs: Date.now() - this.startedAt } };
   }
 
   // A second passes: events flow on the shards that are connected, and what changed is sent.
@@ -176,7 +181,6 @@ export class Mock {
     for (const [response, stream] of this.streams) {
       if (stream !== 'status') continue;
       send(response, 'status', view);
-      send(response, 'ready', this.ready);
       if (rows.length || this.total !== this.shards.length) send(response, 'shards', { total: this.shards.length, rows });
     }
     this.total = this.shards.length;
@@ -194,9 +198,8 @@ export class Mock {
     for (const [response, stream] of this.streams) if (stream === 'events') sendEvent(response, event);
   }
 
-  fail(name, detail) {
-    this.ready.ready = false;
-    Object.assign(this.ready.conditions.find((it) => it.name === name), { holds: false, detail });
+  cause(level, text, more = {}) {
+    this.causes.push({ kind: 'other', level, text, ...more });
   }
 
   // A node dies: its shards are known to be without a connection.

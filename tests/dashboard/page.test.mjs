@@ -77,10 +77,10 @@ test('a failover is followed from the loss to its end', { skip }, async () => {
 
   mock.kill(1);
   await settled('#verdict-title', 'Degraded');
-  await settled('#reasons', 'apolo-1 is lost and still owns 48 shards.');
-  await settled('#reasons', '48 of 144 shards are not connected: 48 resuming.');
-  mock.takeOver(1);
   await settled('#reasons', 'apolo-1 is lost.');
+  await settled('#legend', '48 resuming');
+  mock.takeOver(1);
+  await settled('#legend', '144 ready');
 
   assert.deepEqual(await page.$$eval('.group', (groups) => groups.map((it) => it.querySelectorAll('.cell').length)), [72, 0, 72]);
   await settled('#events .failover', 'failover');
@@ -164,9 +164,8 @@ test('hostile names are text', { skip }, async () => {
   const evil = '<img src=x onerror="window.owned=1"><script>window.owned=1</script>\u202e{{7*7}}';
   await open({ names: (n) => `${evil}${n}` }, { before: (node) => {
     node.view.consumers.groups[0].name = evil;
-    node.view.halted = { code: 4004, shard: 1, advice: evil };
-    node.ready.notes.push(evil);
-    node.fail('shards', evil);
+    node.cause('critical', evil, { step: `\`${evil}\`` });
+    node.cause('healthy', evil);
     node.set(1, { note: evil, lastDisconnect: evil, epoch: evil });
     node.happen('nodeJoined', { node: evil, text: evil, shards: [1] });
   } });
@@ -245,8 +244,8 @@ for (const dark of [false, true]) {
       node.happen('halted', { text: 'halted' });
       node.happen('handoff', { text: 'handed off', tookMs: 12 });
       node.nodes[2].drains = true;
-      node.view.halted = { code: 4004, shard: 1, advice: 'Put the token right.' };
-      node.ready.notes.push('a note');
+      node.cause('critical', 'the bot crashes', { kind: 'botCrashes', step: 'Run `apolo deploy`.' });
+      node.cause('healthy', 'a note');
       node.work();
       for (const [shard, fields] of [[1, { phase: 'parked' }], [2, { phase: 'behind' }], [3, { phase: 'resuming' }], [4, { phase: 'identifying', status: 'spawning' }]]) node.set(shard, fields);
     } });
@@ -297,7 +296,7 @@ test('a bot shard without a process is shown, and the cluster is not healthy', {
   mock.endProcess(1);
 
   await settled('#verdict-title', 'Degraded');
-  assert.equal(await textOf('#reasons'), '1 of 4,096 bot shards has no connected process.');
+  assert.equal(await textOf('#reasons'), 'No process is connected for bot shard 1.');
   assert.match(await textOf('#bot-shards tbody tr:nth-child(2)'), /^1missing.*2,310.*12$/);
   assert.match(await textOf('#gateway-sum'), /The table has 64 of them/);
   assert.deepEqual(complaints, []);
@@ -310,8 +309,7 @@ test('the first tile has the commands, and a bot without any process is critical
 
   const text = 'the bot has no process at all';
   mock.view.commands = { received: 3_000, inTime: 2_999, fallen: false, apolo: { medianMs: 2, p95Ms: 40 }, bot: null };
-  mock.view.troubles = [{ kind: 'noBot', node: null, level: 'critical', text }];
-  mock.ready.notes.push(text);
+  mock.cause('critical', text);
   mock.happen('botMissing', { text });
 
   await settled('#verdict-title', 'Critical');
@@ -347,7 +345,59 @@ test('the page begins with the bot, and leaves out features that are not in use'
   assert.deepEqual(complaints, []);
 });
 
-test('REST requests are shown by route, and the cluster is not healthy near the ban', { skip }, async () => {
+// A bot that the nodes run, with one copy on apolo-1.
+function runBot(node) {
+  node.serveBot(1);
+  const rows = [{ botShard: null, node: 'apolo-1', status: 'ready', restarts: 6, botRestarts: 13, lastEnd: 'exit status: 1' }];
+  node.view.gateway.copies = { wanted: 1, ready: 1, hosts: ['apolo-1'], rows };
+}
+
+test('a crash shows its step, and its error only with the API token', { skip }, async () => {
+  await open({}, { before: runBot });
+  await settled('#away', 'never');
+  assert.equal(await page.$eval('#error-unlock', (it) => it.hidden), true);
+
+  mock.view.gateway.copies.ready = 0;
+  mock.cause('critical', 'the bot crashes at each start', { kind: 'botCrashes', step: 'Run `apolo deploy`.' });
+
+  await settled('#reasons code', 'apolo deploy');
+  assert.equal(await textOf('#reasons'), 'The bot crashes at each start. Run apolo deploy.');
+  assert.deepEqual([await textOf('#away'), await textOf('#copies [data-label="Restarts"]')], ['now', '13']);
+  await page.type('#error-token', 'wrong\n');
+  await settled('#error-said', 'The token is wrong');
+  await page.type('#error-token', 'right\n');
+  await settled('#reasons samp', 'Error: <b>no module</b>');
+  assert.deepEqual(complaints, []);
+});
+
+test('nothing is green of which the node has no news', { skip }, async () => {
+  await open({ shards: 6 }, { before: runBot });
+  const green = () => page.$$eval('.cell[data-state="ready"], .gateway .badge.up', (all) => all.length);
+  await settled('#legend', '6 ready');
+  assert.equal(await green(), 8);
+
+  mock.nodes[1].version = undefined;
+  await settled('#legend', '2 unknown');
+  assert.equal(await green(), 5);
+  mock.view.lease = false;
+  await settled('#legend', '6 unknown');
+
+  assert.equal(await green(), 0);
+  for (const figure of ['#ready-shards', '#rate', '#away']) assert.equal(await textOf(figure), 'unknown');
+});
+
+test('no column is cut off at 400 pixels', { skip }, async () => {
+  await open({}, { width: 400, before: (node) => {
+    runBot(node);
+    node.nodes.forEach((it) => Object.assign(it, { commit: '12ab34c9' }));
+  } });
+  await settled('#nodes', '12ab34c9');
+
+  const cut = await page.$$eval('.scroll, td', (all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.textContent));
+  assert.deepEqual(cut, []);
+});
+
+test('REST requests are shown by route, and marked near the ban', { skip }, async () => {
   const route = { route: 'PUT /guilds/:id/bans/:id', statuses: [{ status: 204, count: 20 }, { status: 403, count: 4_000 }],
     refused: 3, recentlyRefused: 0, recentlyInvalid: 4_000, permits: 4_020, waitUsSum: 8_040_000, waitUsMax: 90_000 };
   const rest = { setting: 'auto', limit: 1_200, waiting: 0, invalid: 4_000, alone: [], banned: [], routes: [route] };
@@ -358,8 +408,7 @@ test('REST requests are shown by route, and the cluster is not healthy near the 
 
   rest.invalid = 5_000;
 
-  await settled('#verdict-title', 'Degraded');
-  assert.match(await textOf('#reasons'), /near Discord's ban/);
+  await page.waitForSelector('#rest-invalid.bad');
   assert.deepEqual(complaints, []);
 });
 

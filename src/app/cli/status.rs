@@ -6,7 +6,9 @@ use console::{Style, Term};
 
 use apolo_base::config::ClientFlags;
 use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
-use apolo_ports::api::{Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, causes, readiness};
+use apolo_ports::api::{
+    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, causes, readiness,
+};
 
 use super::{
     CommandFailure, bot_shards,
@@ -127,12 +129,16 @@ fn summarise(view: &StatusView, columns: usize) -> String {
         text.push('\n');
         text.extend(totals(view));
     }
-    text.extend(view.commands.map(|it| commands(Some(it)).lines().take(1).collect::<String>() + "\n"));
+    text.extend(
+        view.commands.map(|it| commands(Some(it)).lines().take(1).collect::<String>() + "\n"),
+    );
     if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
     match gateway.map(|it| (it, &it.copies)) {
-        Some((_, Some(copies))) => text += &format!("\n{}", bot_shards::table_of_copies(copies, true)),
+        Some((_, Some(copies))) => {
+            text += &format!("\n{}", bot_shards::table_of_copies(copies, true))
+        }
         Some((gateway, None)) => text += &format!("{}\n\n", bot_shards::summary(gateway)),
         None => text.push('\n'),
     }
@@ -363,7 +369,8 @@ mod tests {
         let node = serde_json::from_value(new.clone()).unwrap();
         let nodes = [old, new].map(|row| serde_json::from_value(row).unwrap()).to_vec();
 
-        let text = describe(&StatusView { node, nodes, ..StatusView::default() }, false, UnixMillis(0));
+        let text =
+            describe(&StatusView { node, nodes, ..StatusView::default() }, false, UnixMillis(0));
 
         assert!(text.starts_with("apolo-0 (ab), apolo 0.2.0+12ab34c, up"), "{text}");
         assert!(text.contains(" 0.1.0 ") && text.contains(" 0.2.0+12ab34c "), "{text}");
@@ -377,7 +384,8 @@ mod tests {
             level: HealthStatus::Critical,
             text: text.to_owned(),
         };
-        let troubles = vec![trouble("noBot", "no bot"), trouble("noQuorum", "no quorum\nat all here")];
+        let troubles =
+            vec![trouble("noBot", "no bot"), trouble("noQuorum", "no quorum\nat all here")];
         let view = StatusView { troubles, ..apolo_ports::api::sample_view(2) };
 
         let [piped, verbose] = [false, true].map(|it| describe(&view, it, UnixMillis(0)));

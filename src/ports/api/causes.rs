@@ -20,7 +20,10 @@ const NO_SHARDS: &str = "shards shardsDown flapping";
 /// even through others.
 const EFFECTS: &[(&str, &[&str])] = &[
     ("member", &["lease leader consumers", NO_SHARDS]),
-    ("noQuorum", &["lease leader lost silent linkDown restAlone format noBot", NO_SHARDS, UNSERVED]),
+    (
+        "noQuorum",
+        &["lease leader lost silent linkDown restAlone format noBot", NO_SHARDS, UNSERVED],
+    ),
     ("halt", &[NO_SHARDS, UNSERVED]),
     (BOT_CRASHES, &["noBot copyEnded copyFailed deployFailed", UNSERVED]),
     ("noGateway", &["noApi", NO_SHARDS, UNSERVED]),
@@ -76,9 +79,12 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
         let nodes = list_names(alike.filter_map(|it| it.node.as_deref()));
         let mut text = first.text_for(&nodes);
         let mut step = first.step();
-        if let Some((what, count)) = first.text.rsplit_once("; ").filter(|_| first.kind == BOT_CRASHES) {
+        if let Some((what, count)) =
+            first.text.rsplit_once("; ").filter(|_| first.kind == BOT_CRASHES)
+        {
             let events = view.gateway.as_ref().map_or(0, |it| it.backlog.events);
-            let waiting = if events > 1 { format!(" {events} events wait.") } else { String::new() };
+            let waiting =
+                if events > 1 { format!(" {events} events wait.") } else { String::new() };
             (text, step) = (what.to_owned(), step.map(|it| format!("{count}.{waiting} {it}")));
         }
         let is_crash = [BOT_CRASHES, "noBot", "copyEnded", "botShardEnded"].contains(&&*first.kind);
@@ -119,7 +125,9 @@ impl Trouble {
     pub fn step(&self) -> Option<String> {
         let step = match &*self.kind {
             BOT_CRASHES => "Fix the code, and run `apolo deploy`.",
-            "lost" => "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`.",
+            "lost" => {
+                "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`."
+            }
             "silent" => "Start it, or repair its network.",
             "botSilent" => "See `apolo logs`. To replace the process now, run `apolo deploy`.",
             "diskStalled" => "Check that disk, and what else writes to it.",

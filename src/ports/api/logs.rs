@@ -58,7 +58,8 @@ impl LogsView {
     pub(crate) fn last_error(&self) -> Option<String> {
         let lines = || self.lines.iter().rev().filter(|it| !it.text.trim().is_empty());
         let newest = lines().next()?;
-        let is_same = |one: &LogLine, other: &LogLine| one.pid == other.pid && one.node == other.node;
+        let is_same =
+            |one: &LogLine, other: &LogLine| one.pid == other.pid && one.node == other.node;
         let before = lines().find(|it| !is_same(it, newest)).unwrap_or(newest);
         let ends = [newest, before].map(|last| lines().filter(move |it| is_same(it, last)));
         let mut searched = ends.into_iter().flat_map(|it| it.take(ERROR_LINES_MAX));
@@ -100,7 +101,10 @@ mod tests {
         let node = "  throw new Error(x);\nError [CODE]: no module\n    at a.js:1\n\nNode.js v22";
         let python = "Traceback:\n  File a.py\ndiscord.errors.LoginFailure: no token";
 
-        assert_eq!(last_error(&["Error: old", node, "starting"]).unwrap(), "Error [CODE]: no module");
+        assert_eq!(
+            last_error(&["Error: old", node, "starting"]).unwrap(),
+            "Error [CODE]: no module"
+        );
         assert_eq!(last_error(&[node, "KeyError: 'a'"]).unwrap(), "KeyError: 'a'");
         let unknown = last_error(&["Error: old", python, "starting"]).unwrap();
         assert_eq!(unknown, "last output: discord.errors.LoginFailure: no token");

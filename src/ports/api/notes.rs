@@ -185,7 +185,10 @@ mod tests {
         let expected =
             ["for bot shard 1,", "events of apolo-1 don't", "shard 2 have", "shard 3 were"];
         assert_eq!(notes.len(), expected.len());
-        assert!(notes.iter().zip(expected).all(|(note, text)| note.text.contains(text)), "{notes:?}");
+        assert!(
+            notes.iter().zip(expected).all(|(note, text)| note.text.contains(text)),
+            "{notes:?}"
+        );
     }
 
     #[test]
