@@ -10,8 +10,8 @@ from shell import HERE, ROOT, run
 BROKEN = ("crashes", "hangs", "idles")
 
 
-def build(binary: Path, system: Path, work: Path, versions: int) -> Path:
-    """The bot's tags are the numbers from 1 to `versions`, and those of BROKEN."""
+def build(binary: Path, system: Path, work: Path, versions: int, saved: Path | None) -> Path:
+    """The bot's tags are the numbers from 1 to `versions`, and those of BROKEN. `saved` may bring apolo's image."""
     run(f"""
         {ROOT}/tests/install npm tests/libraries
         cd {work}/shared; mkdir -p images apolo/usr/local/bin pause bot/{{app,tmp,bin,usr/bin,usr/local/bin}}
@@ -39,6 +39,9 @@ def build(binary: Path, system: Path, work: Path, versions: int) -> Path:
             for tag in (*range(1, versions + 1), *BROKEN)
         ),
     ]
+    if saved:
+        run(f"tar -C {folder} -xf {saved} blobs")
+        [manifest[0]] = json.loads(run(f"tar -xOf {saved} manifest.json"))
     (folder / "manifest.json").write_text(json.dumps(manifest))
     run(f"cd {folder}; tar -cf ../images.tar --remove-files *")
     return work / "shared/images.tar"

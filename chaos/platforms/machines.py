@@ -66,7 +66,7 @@ class Machine:
         return f"{cgroups.entering(self.groups)} exec nsenter -t {self.pid} -m -n -p -u -i -C -r -w {shell}"
 
 
-def create(system: Path, work: Path, for_systemd: bool = False) -> list[Machine]:
+def create(system: Path, work: Path, for_systemd: bool = False, numbers: tuple[int, ...] = NUMBERS) -> list[Machine]:
     """This process must have a network of its own."""
     run("ip link set lo up; ip link add switch address 02:00:00:00:00:ff up type bridge")
     run(f"ip address add {BRIDGE}/24 dev switch")
@@ -74,4 +74,4 @@ def create(system: Path, work: Path, for_systemd: bool = False) -> list[Machine]
     (work / "shared/hosts").write_text(f"127.0.0.1 localhost\n{BRIDGE} discord\n{names}")
     for number in NUMBERS:
         run(f"ip route add {pod_network(number)} via {address(number)}")
-    return [Machine(number, system, work, for_systemd) for number in NUMBERS]
+    return [Machine(number, system, work, for_systemd) for number in numbers]
