@@ -39,25 +39,20 @@ pub(super) fn line_of_held(held: HeldView) -> String {
     )
 }
 
-/// Where the bot runs, what it uses, and how long it was last away.
-pub(super) fn copies(all: &CopiesView) -> String {
+/// Where the bot runs, what it uses, and how long it was last away. The short form ends with its memory.
+pub(super) fn copies(all: &CopiesView, is_short: bool) -> String {
     let CopiesView { ready, wanted, hosts, .. } = all;
     let mut text = format!(
         "copies of the bot: {ready} of {wanted} ready; nodes with its command: {}\n",
         hosts.len()
     );
-    if let Some((away, back)) = all.last_away_ms.zip(all.back_for_ms) {
+    if let Some((away, back)) = all.last_away_ms.zip(all.back_for_ms).filter(|_| !is_short) {
         let _ = writeln!(text, "last away for {}, until {} ago", uptime(away + 500), uptime(back));
     }
-    text + "\n" + &table_of_copies(all, false)
-}
-
-/// The copies, followed by a blank line. A short table ends with their memory.
-pub(super) fn table_of_copies(all: &CopiesView, is_short: bool) -> String {
     let mut shown = all.clone();
     shown.abridge(ROWS_MAX);
     let titles = &COPIES[..COPIES.len() - if is_short { 2 } else { 0 }];
-    abridged(titles, shown.rows.iter().map(copy).collect(), all.rows.len())
+    text + "\n" + &abridged(titles, shown.rows.iter().map(copy).collect(), all.rows.len())
 }
 
 /// The tables of bot shards and waiting processes.

@@ -136,14 +136,12 @@ fn summarise(view: &StatusView, columns: usize) -> String {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
     match gateway.map(|it| (it, &it.copies)) {
-        Some((_, Some(copies))) => {
-            text += &format!("\n{}", bot_shards::table_of_copies(copies, true))
-        }
+        Some((_, Some(copies))) => text += &bot_shards::copies(copies, true),
         Some((gateway, None)) => text += &format!("{}\n\n", bot_shards::summary(gateway)),
         None => text.push('\n'),
     }
     if !view.nodes.is_empty() {
-        let _ = writeln!(text, "{}\n", nodes(&view.nodes, true));
+        let _ = writeln!(text, "{}", nodes(&view.nodes, true));
     }
     text + &format!("Seen from {}. --verbose shows everything.", view.node.name)
 }
@@ -177,7 +175,7 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
     text.push_str(&verdict(view));
     let readiness = readiness(view);
     text.push_str(&problems(&readiness, &causes(view), verbose));
-    text.extend(gateway.and_then(|it| it.copies.as_ref()).map(bot_shards::copies));
+    text.extend(gateway.and_then(|it| it.copies.as_ref()).map(|it| bot_shards::copies(it, false)));
     if view.health.is_some() {
         text.push_str(&commands(view.commands));
     }
