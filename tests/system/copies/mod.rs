@@ -1,5 +1,6 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
+mod causes;
 mod control;
 mod logs;
 mod owns;

@@ -1,0 +1,190 @@
+//! The eight most likely troubles on three machines. Each is one message, in a terminal and on the dashboard.
+//!
+//! With `SHOTS=FOLDER`, each is saved as a terminal shows it, and as a browser does at two widths.
+
+use std::{env, path::Path, process::Command};
+
+use apolo::simulator::{Fault, When};
+use serde_json::Value;
+
+use super::*;
+
+/// The notes of a busy machine.
+const BUSY: [&str; 3] = ["short of processor time", "was paused for", "is slow"];
+
+/// What a command prints in a terminal of 100 columns, with these variables.
+fn in_terminal(machines: &Machines, nth: usize, line: &str, variables: &[&str]) -> String {
+    let typed = machines.typed(nth, line);
+    let words = std::iter::once(typed.get_program()).chain(typed.get_args());
+    let words: String = words.map(|it| format!(" '{}'", it.display())).collect();
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("stty cols 100 rows 50;{words}"), "/dev/null"]);
+    script.env_clear().envs(typed.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    script.env("TERM", "xterm").envs(variables.iter().map(|it| (it, "1")));
+    said(&script.current_dir(machines.folder(nth)).output().expect("it starts")).replace('\r', "")
+}
+
+/// The messages of a status, each on one line.
+fn messages(status: &str) -> Vec<String> {
+    let words = ["critical: ", "degraded: ", "warning: ", "note: "];
+    let joined = status.replace("\n  ", " ");
+    let lines = joined.lines().filter(|line| words.iter().any(|it| line.starts_with(it)));
+    lines.filter(|line| !BUSY.iter().any(|it| line.contains(it))).map(str::to_owned).collect()
+}
+
+/// The texts of the causes that the dashboard gets.
+async fn on_dashboard(machines: &Machines, nth: usize) -> Vec<String> {
+    let url = format!("http://{}/api/v1/status/stream", machines.nodes.addresses[nth].http);
+    let (mut stream, mut text) = (reqwest::get(url).await.expect("it answers"), String::new());
+    let status: Value = loop {
+        text += &String::from_utf8_lossy(&stream.chunk().await.expect("it reads").expect("more"));
+        let data = text.split_once("event: status\ndata: ").and_then(|it| it.1.split_once('\n'));
+        if let Some((json, _)) = data {
+            break serde_json::from_str(json).expect("JSON");
+        }
+    };
+    assert!(!text.contains("this version is broken"), "the stream needs no token");
+    let causes = status["causes"].as_array().expect("a list").iter();
+    let texts = causes.filter_map(|it| it["text"].as_str().map(str::to_owned));
+    texts.filter(|text| !BUSY.iter().any(|it| text.contains(it))).collect()
+}
+
+/// Waits until both screens have only one message, with these parts in the terminal.
+async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
+    let (mut status, mut page) = (String::new(), Vec::new());
+    let has_one = async || {
+        page = on_dashboard(machines, nth).await;
+        tokio::time::sleep(WRITE_EVERY).await;
+        status = in_terminal(machines, nth, "apolo status", &["NO_COLOR"]);
+        let ([only], [shown]) = (&messages(&status)[..], &page[..]) else { return false };
+        let start = shown.split(|it: char| it.is_ascii_digit()).next().unwrap_or_default();
+        only.starts_with(parts[0]) && only.contains(start) && parts.iter().all(|it| only.contains(it))
+    };
+    let is_told = harness::holds_within(harness::DEADLINE, has_one).await;
+    assert!(is_told, "{trouble}: {parts:?}\n{status}\n{page:#?}");
+    assert_fits(&status, 23);
+    save(machines, nth, trouble, &status);
+}
+
+fn assert_fits(status: &str, rows_max: usize) {
+    let rows = status.lines().filter(|line| !BUSY.iter().any(|it| line.contains(it)));
+    assert!(rows.count() <= rows_max, "{status}");
+    assert!(status.lines().all(|line| line.chars().count() <= 100), "{status}");
+}
+
+fn save(machines: &Machines, nth: usize, trouble: &str, status: &str) {
+    let Some(folder) = env::var_os("SHOTS") else { return };
+    let path = Path::new(&folder).join(trouble);
+    fs::write(path.with_extension("txt"), status).expect("a file");
+    let mut node = Command::new("node");
+    node.arg(root().join("tests/dashboard/shots.mjs")).arg(path);
+    node.arg(format!("http://{}/", machines.nodes.addresses[nth].http));
+    assert!(node.status().expect("it starts").success());
+}
+
+/// Returns the status once it is healthy and has no message.
+async fn is_well(machines: &Machines, nth: usize) -> String {
+    let mut status = String::new();
+    let is_healthy = async || {
+        tokio::time::sleep(WRITE_EVERY).await;
+        status = in_terminal(machines, nth, "apolo status", &["NO_COLOR"]);
+        status.starts_with("healthy: ") && messages(&status).is_empty()
+    };
+    assert!(harness::holds_within(harness::DEADLINE, is_healthy).await, "{status}");
+    status
+}
+
+/// Gives the bot a habit of `tests/libraries/answers.mjs` on some machines, and ends it on the others.
+fn set_habit(machines: &Machines, habit: &str, on: &[usize]) {
+    for nth in 0..3 {
+        let file = machines.folder(nth).join(habit);
+        drop(if on.contains(&nth) { fs::write(file, "0") } else { fs::remove_file(file) });
+    }
+}
+
+async fn restarts(machines: &Machines, nth: usize) -> usize {
+    machines.places(nth).await;
+    machines.copies(nth).await.expect("it answers").rows[0].bot_restarts as usize
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each() {
+    let Some((mut machines, _)) = cluster_with(Library::DiscordJs, &[], PATIENT).await else {
+        return;
+    };
+    let well = is_well(&machines, 0).await;
+    assert_fits(&well, 12);
+    save(&machines, 0, "well", &well);
+    assert!(in_terminal(&machines, 0, "apolo status", &[]).starts_with("\u{1b}[32m"));
+    assert!(in_terminal(&machines, 0, "apolo status --verbose", &[]).contains("  ok  lease"));
+
+    set_habit(&machines, "broken", &[0, 1, 2]);
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+    let cause = "critical: the bot crashes at each start, on node-1, node-2 and node-3 Error: this version is broken ";
+    tells(&machines, 0, "crashes", &[cause, " crashes in ", "run `apolo deploy`."]).await;
+    let piped = machines.succeed(1, "apolo status");
+    assert!(piped.contains("\n  Error: this version") && piped.contains("entry node"), "{piped}");
+    assert_eq!(messages(&piped).len(), 2, "the verdict and the cause: {piped}");
+    let url = format!("http://{}/api/v1/status", machines.nodes.addresses[0].http);
+    assert!(!reqwest::get(url).await.unwrap().text().await.unwrap().contains("lastError"));
+    assert_eq!(machines.nodes.log(2).matches("the bot crashes at each start").count(), 1);
+
+    set_habit(&machines, "broken", &[]);
+    machines.succeed(0, "apolo deploy");
+    is_well(&machines, 0).await;
+    let (at, counted) = (machines.places(0).await[0], restarts(&machines, 0).await);
+    assert!(counted >= 7, "three on each of two machines, and one on the third: {counted}");
+
+    let (next, last) = ((at + 1) % 3, (at + 2) % 3);
+    machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
+    let lost = format!("degraded: {} is lost, and has not answered", name(at));
+    tells(&machines, last, "lost", &[&lost, "Start it"]).await;
+    assert_eq!(restarts(&machines, last).await, counted + 1);
+
+    machines.suffer(&[(0, Trouble::PowerOff(next))]).await;
+    tells(&machines, last, "quorum", &["critical: no quorum: ", &name(at), &name(next)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for two hangs, and for a warning to become a note"]
+async fn a_hang_a_failed_deploy_and_one_broken_machine_are_one_message_each() {
+    let flags = format!("{PATIENT} --hang-timeout 30s");
+    let Some((mut machines, at)) = cluster_with(Library::DiscordJs, &[], &flags).await else {
+        return;
+    };
+    is_well(&machines, 0).await;
+
+    machines.suffer(&[(0, Trouble::BotHangs)]).await;
+    let hang = format!("degraded: a process of the bot at {} has answered nothing", name(at));
+    tells(&machines, 0, "hang", &[&hang, "`apolo logs`"]).await;
+    is_well(&machines, 0).await;
+
+    set_habit(&machines, "blocks", &[at]);
+    assert!(said(&machines.run(0, "apolo deploy")).contains("hang-timeout"));
+    tells(&machines, 0, "deploy", &["note: the last deploy has failed", "--hang-timeout"]).await;
+    set_habit(&machines, "blocks", &[]);
+    machines.succeed(0, "apolo deploy");
+
+    set_habit(&machines, "broken", &[at]);
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+    let failed = format!("the last copy of the bot on {} has failed", name(at));
+    tells(&machines, 0, "failed", &[&format!("degraded: {failed}, so do not continue")]).await;
+    tells(&machines, 0, "failed-earlier", &[&format!("note: {failed}: ")]).await;
+    assert!(machines.succeed(0, "apolo status").contains("\nhealthy: "));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits until the nodes give up on Discord, and return"]
+async fn an_outage_of_discord_and_a_reset_token_are_one_message_each() {
+    let Some((machines, _)) = cluster_with(Library::DiscordJs, &[], PATIENT).await else { return };
+    is_well(&machines, 0).await;
+
+    machines.nodes.discord.inject(Fault::Down).unwrap();
+    let outage = "critical: node-1, node-2 and node-3 cannot reach Discord's gateway";
+    tells(&machines, 0, "discord", &[outage, "discordstatus.com"]).await;
+    machines.nodes.discord.clear_faults();
+    is_well(&machines, 0).await;
+
+    machines.nodes.discord.inject(Fault::Close { code: Some(4004), when: When::Now }).unwrap();
+    tells(&machines, 0, "token", &["critical: identifies are halted", "4004", "token"]).await;
+}
