@@ -58,7 +58,9 @@ async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
         status = in_terminal(machines, nth, "apolo status", &["NO_COLOR"]);
         let ([only], [shown]) = (&messages(&status)[..], &page[..]) else { return false };
         let start = shown.split(|it: char| it.is_ascii_digit()).next().unwrap_or_default();
-        only.starts_with(parts[0]) && only.contains(start) && parts.iter().all(|it| only.contains(it))
+        only.starts_with(parts[0])
+            && only.contains(start)
+            && parts.iter().all(|it| only.contains(it))
     };
     let is_told = harness::holds_within(harness::DEADLINE, has_one).await;
     assert!(is_told, "{trouble}: {parts:?}\n{status}\n{page:#?}");
