@@ -158,7 +158,12 @@ impl MemberLists {
     /// Applies the work on a copy to the lists.
     pub(in crate::guilds) fn follow(&mut self, work: &CopyWork) {
         match work {
-            CopyWork::AwaitStandby { .. } => {
+            CopyWork::AwaitStandby { checkpoint, .. } => {
+                // The copy may have been opened at an earlier event, but Discord repeats only those after the checkpoint.
+                if self.position < *checkpoint {
+                    self.clear();
+                    self.position = *checkpoint;
+                }
                 (self.arrival, self.is_replaying) = (Some(ListArrival::new(self.position)), true);
             }
             CopyWork::Begin(session) => {

@@ -481,6 +481,15 @@ fn a_list_that_may_lack_an_event_is_refused() {
 }
 
 #[test]
+fn a_list_that_ends_before_the_checkpoint_is_refused() {
+    let (mut scene, mut lent) = moved();
+
+    scene.lists.follow(&CopyWork::AwaitStandby { checkpoint: lent.up_to.next(), events_max: 1 });
+
+    assert!(!scene.add(lent.up_to, lent.read()));
+}
+
+#[test]
 fn a_list_of_an_earlier_session_is_refused() {
     let (mut scene, mut lent) = moved();
 
