@@ -75,6 +75,9 @@ const SLOW_READER_SHARE: f64 = 0.25;
 /// The part of the runs with a supervised bot in which it logs in twice.
 const SECOND_CLIENT_SHARE: f64 = 0.4;
 
+/// The part of the runs with faults and copies of guilds in which members change, and are requested.
+const MEMBERS_SHARE: f64 = 0.5;
+
 /// What the command line chooses instead of the seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Choices {
@@ -141,6 +144,7 @@ pub(crate) enum Load {
     Keys,
     Jobs,
     Messages,
+    Members,
 }
 
 impl Plan {
@@ -228,6 +232,11 @@ impl Plan {
             plan.habits.holds_file = true;
             plan.faults.retain(|it| *it != Fault::Deploy);
             plan.faults.push(Fault::Deploy);
+        }
+        if !matches!(bot, BotKind::Rust { wants_guilds: false })
+            && random.random_bool(MEMBERS_SHARE)
+        {
+            plan.loads.push(Load::Members);
         }
         plan
     }

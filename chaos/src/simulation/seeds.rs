@@ -19,7 +19,7 @@ use super::checks::{Condition, states::RAISED_FORMATS};
 use super::discord::REFUSED_RESUMES;
 use super::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
 use super::faults::Fault;
-use super::load::{library::BROKEN_LOADS, second_client::SECOND_CLIENTS};
+use super::load::{library::BROKEN_LOADS, members::MOVED_LISTS, second_client::SECOND_CLIENTS};
 use super::plan::{Choices, PAUSE_POINTS};
 use super::record::Outcome;
 use super::troubles::Trouble;
@@ -127,6 +127,7 @@ impl Totals {
                     RAISED_FORMATS,
                     BROKEN_LOADS,
                     SECOND_CLIENTS,
+                    MOVED_LISTS,
                 ],
             ),
             ("checks", Condition::ALL.map(|(name, _)| name).to_vec()),

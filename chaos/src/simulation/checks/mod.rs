@@ -1,4 +1,4 @@
-//! The conditions that must hold in every run. Those about keys, jobs and messages are checked beside their load.
+//! The conditions that must hold in every run. Those about keys, jobs, messages and members are checked beside their load.
 
 pub(crate) mod events;
 pub(crate) mod owners;
@@ -29,6 +29,7 @@ pub(crate) enum Condition {
     Recovery,
     EventsArrive,
     GuildsAreRight,
+    ListsAreRight,
     ReshardingEnds,
     SwitchesCleanly,
     ClusterForms,
@@ -40,7 +41,7 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 27] = [
+    pub(crate) const ALL: [(&str, Self); 28] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
@@ -60,6 +61,7 @@ impl Condition {
         ("a healthy quorum works again within ten seconds", Self::Recovery),
         ("each event is delivered, or counted as dropped", Self::EventsArrive),
         ("the bot's guilds equal Discord's in the end", Self::GuildsAreRight),
+        ("a list of members is correct, or does not exist", Self::ListsAreRight),
         ("a resharding ends after the faults", Self::ReshardingEnds),
         ("new shards take over when the old ones have finished", Self::SwitchesCleanly),
         ("a new cluster forms", Self::ClusterForms),

@@ -3,6 +3,7 @@
 //! Each event is a message or a new role, and has a number that is unique in the run. It goes to every session of its
 //! guild's shard, with any total. Roles are only added, so a copy of a guild that has missed an event differs for good.
 
+pub(crate) mod members;
 mod replay;
 
 use std::{
@@ -23,11 +24,12 @@ use tokio::sync::mpsc;
 
 use super::buffer::{Buffer, BufferRules, Named};
 use super::checks::{Condition, check};
-use super::plan::{Plan, millis};
+use super::plan::{Load, Plan, millis};
 use super::record;
 use super::system::now;
 use super::troubles::Trouble;
 use super::world::World;
+use members::MemberHistory;
 
 /// Nothing is ever sent there, because the hooks answer first.
 pub(crate) const API: &str = "http://discord.invalid/api/v10";
@@ -51,6 +53,9 @@ const LARGE_GUILD_BYTES: usize = 16 * 1024;
 
 /// The part of the events that are new roles.
 const ROLE_SHARE: f64 = 0.2;
+
+/// The part of the events that change members, in the runs that have them.
+const MEMBER_SHARE: f64 = 0.4;
 
 /// The role ids of each guild.
 pub(crate) type GuildRoles = BTreeMap<GuildId, BTreeSet<u64>>;
@@ -76,6 +81,8 @@ pub(crate) struct Discord {
     description: String,
     /// The members of the first guild, as JSON without the brackets.
     pub(crate) members: String,
+    changes_members: bool,
+    pub(crate) member_history: MemberHistory,
     pub(crate) guilds: GuildRoles,
     /// A session's id is its position.
     pub(crate) sessions: Vec<Session>,
@@ -127,6 +134,8 @@ pub(crate) struct Dispatch {
     json: Option<String>,
     /// The number of a message or a role.
     pub(crate) event: Option<u64>,
+    /// How often members have changed up to here, in all guilds.
+    member_changes: usize,
 }
 
 #[derive(Debug)]
@@ -230,6 +239,8 @@ impl Discord {
         let guilds =
             (1..=u64::from(plan.shards * plan.guilds_per_shard)).map(|nth| GuildId(nth << 22));
         Self {
+            changes_members: plan.loads.contains(&Load::Members),
+            member_history: MemberHistory::default(),
             shards: plan.shards,
             buckets: plan.identify_buckets,
             foreign_identifies: 0,
@@ -306,7 +317,12 @@ impl Discord {
             self.next_event_at = now + Duration::from_secs_f64(pause);
             let guild = *self.guilds.keys().choose(&mut rand::rng()).expect("there are guilds");
             let quiet = self.quiet.filter(|(_, until)| now < *until);
-            if !quiet.is_some_and(|(session, _)| self.sessions[session].has(guild)) {
+            if quiet.is_some_and(|(session, _)| self.sessions[session].has(guild)) {
+                return;
+            }
+            if self.changes_members && rand::random_bool(MEMBER_SHARE) {
+                self.change_a_member(guild);
+            } else {
                 self.happen(guild);
             }
         }
@@ -475,6 +491,7 @@ impl Discord {
                 if let Some(number) = heartbeat_of(frame) {
                     self.take_heartbeat(id, number);
                 }
+                self.answer_members(id, frame);
             }
         }
     }
@@ -535,7 +552,8 @@ impl Discord {
         let Session { dispatches, connection, .. } = &mut self.sessions[session];
         let json = format!(r#"{{"t":"{name}","s":{},"op":0,"d":{data}}}"#, dispatches.len() + 1);
         let is_kept = !matches!(name, "READY" | "RESUMED");
-        dispatches.push(Dispatch { json: is_kept.then(|| json.clone()), event });
+        let member_changes = self.member_history.changes.len();
+        dispatches.push(Dispatch { json: is_kept.then(|| json.clone()), event, member_changes });
         if let Some(id) = *connection {
             self.send(id, DiscordFrame::Text(json));
             self.follow_buffer(session, id);

@@ -100,6 +100,9 @@ impl Discord {
         }
         if from > after + UNNOTICED_HOLE_MAX {
             *omitted_max = (from - after).max(*omitted_max);
+        } else if from > after {
+            let [first, last] = [after, from].map(|it| self.member_changes_until(session, it));
+            self.member_history.leave_out(first..last);
         }
         from
     }

@@ -1,5 +1,5 @@
-//! What the bot does: it handles events in its nodes (`bot`) or in processes (`process`), and uses keys, jobs and
-//! messages. The last three run in each node, and die with it.
+//! What the bot does: it handles events in its nodes (`bot`) or in processes (`process`), and uses keys, jobs,
+//! messages and members. The last four run in each node, and die with it.
 
 mod bot;
 pub(crate) mod fleet;
@@ -7,6 +7,7 @@ mod held_file;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod library;
+pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod process;
 pub(crate) mod second_client;
@@ -51,6 +52,7 @@ pub(crate) fn begin(world: &'static World, machine: usize, node: &Node) {
         match load {
             Load::Keys => tokio::spawn(keys::run(world, machine, node.kv().clone())),
             Load::Jobs => tokio::spawn(jobs::run(world, node.jobs().clone())),
+            Load::Members => tokio::spawn(members::run(world, machine)),
             Load::Messages => tokio::spawn(messages::run(world, node.ipc().clone())),
         };
     }

@@ -19,6 +19,7 @@ mod copies;
 mod deploys;
 mod idle;
 mod losses;
+mod members;
 mod releases;
 mod reports;
 mod sessions;
@@ -34,7 +35,7 @@ use super::checks::events::dropped;
 use super::cluster::Effect::{self, Down, Drained, Frozen};
 use super::discord::shard_of;
 use super::load::process::{Habits, Process};
-use super::plan::{BotKind, Choices, Plan};
+use super::plan::{BotKind, Choices, Load, Plan};
 use super::record::{self, logged};
 use super::run::Run;
 use super::system::now;
@@ -63,6 +64,7 @@ pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
         deploys::ALL,
         idle::ALL,
         losses::ALL,
+        members::ALL,
         releases::ALL,
         reports::ALL,
         sessions::ALL,
@@ -88,6 +90,7 @@ pub(crate) struct Stage {
     choices: Choices,
     folder: PathBuf,
     habits: Habits,
+    loads: Vec<Load>,
     guilds_per_shard: u32,
     buffers: BufferRules,
     /// How many of the day's identifies are gone before the cluster starts.
@@ -103,6 +106,7 @@ impl Stage {
             choices,
             folder,
             habits,
+            loads: Vec::new(),
             guilds_per_shard: 5,
             buffers,
             foreign_identifies,
@@ -138,6 +142,7 @@ impl Stage {
             habits,
             flags,
             guilds_per_shard,
+            loads: self.loads.clone(),
             voters: nodes,
             buffers: self.buffers,
             ..Plan::calm(nodes, bot, self.choices.planted)
