@@ -232,6 +232,9 @@ async fn read_guilds(
     with_members: bool,
     replies: &Outlet<ToEntry>,
 ) -> Option<()> {
+    if with_members {
+        reader.await_lists().await;
+    }
     let read = |(guild, before)| reader.guild_for_bot(guild, before, with_members);
     let guilds = join_all(guilds.into_iter().map(read)).await;
     // A guild copy that has been closed meanwhile has no guilds, which must not look like an outage.

@@ -86,6 +86,12 @@ impl GuildReader {
         self.ask(add).await.unwrap_or_default()
     }
 
+    /// Waits briefly while lists are on their way. discord.py would request each list that its guilds lack, and sends
+    /// only 110 requests a minute even to a node.
+    pub async fn await_lists(&self) {
+        self.ask(|answer| CopyWork::Members(MemberWork::AwaitArrival(answer))).await;
+    }
+
     /// Notes that no more lists are on their way.
     pub fn end_lists(&self) {
         self.push(CopyWork::Members(MemberWork::EndArrival));

@@ -37,6 +37,9 @@ const CHUNK: usize = 1_000;
 /// How long a bot's request waits after a move. Lists usually arrive within a second, and an entry node waits for 10 s.
 const REQUEST_WAITS_MAX: Duration = Duration::from_secs(5);
 
+/// How long the guilds of a bot that starts wait for the lists after a move, all together.
+const START_WAITS_MAX: Duration = Duration::from_secs(3);
+
 /// How long a standby keeps a file that is behind its new owner. That owner may still have to fetch the lists from it.
 const BEHIND_KEPT: Duration = Duration::from_secs(60);
 
@@ -58,6 +61,8 @@ pub(in crate::guilds) enum MemberWork {
     Want(oneshot::Sender<Option<WantedLists>>),
     /// Lists from another node, with all changes up to `up_to`. The answer says whether more of them can be used.
     Add { up_to: Sequence, records: Vec<u8>, answer: oneshot::Sender<bool> },
+    /// Waits while lists are on their way. The sender is then dropped.
+    AwaitArrival(oneshot::Sender<()>),
     /// No more lists are on their way.
     EndArrival,
     /// Discord has repeated all events since the checkpoint.
@@ -93,6 +98,9 @@ pub(in crate::guilds) struct MemberLists {
     /// Set from a move until Discord's replay has ended. A bot may have had events that the lists still lack.
     is_replaying: bool,
     waiting: Vec<WaitingRequest>,
+    /// The bots that start and wait for the arrival, and until when any may do so.
+    starts: Vec<oneshot::Sender<()>>,
+    starts_wait_until: Option<Instant>,
     /// Grows whenever there is a new complete list.
     additions: u64,
     /// When to delete the file that a standby has found, if that is too old to continue.
@@ -122,6 +130,8 @@ impl MemberLists {
             arrival: None,
             is_replaying: false,
             waiting: Vec::new(),
+            starts: Vec::new(),
+            starts_wait_until: None,
             additions: 0,
             behind_until: None,
         };
@@ -141,7 +151,7 @@ impl MemberLists {
 
     /// Drops all lists. Requests that wait go to Discord.
     pub(in crate::guilds) fn clear(&mut self) {
-        (self.file, self.gathers, self.waiting) = (None, BTreeMap::new(), Vec::new());
+        (self.file, self.gathers, self.waiting, self.starts) = Default::default();
         let _ = fs::remove_file(&self.path);
     }
 
@@ -303,6 +313,10 @@ impl MemberLists {
                 let added = if has_room { self.add(up_to, &records) } else { Ok(false) };
                 let _ = answer.send(self.checked(added).unwrap_or_default());
             }
+            MemberWork::AwaitArrival(answer) => {
+                self.starts_wait_until.get_or_insert_with(|| Instant::now() + START_WAITS_MAX);
+                self.starts.extend(has_room.then_some(answer));
+            }
             MemberWork::EndArrival => self.arrival = None,
             MemberWork::Replayed => self.is_replaying = false,
         }
@@ -326,6 +340,9 @@ impl MemberLists {
 
     /// Answers the requests that need not wait, or may not wait any longer.
     fn answer_requests(&mut self) {
+        if self.arrival.is_none() || self.starts_wait_until.is_some_and(|it| Instant::now() >= it) {
+            self.starts.clear();
+        }
         for request in std::mem::take(&mut self.waiting) {
             let is_behind = self.has(request.guild) && self.is_replaying;
             let may_come = !self.has(request.guild) && self.arrival.is_some() && request.has_room;

@@ -542,3 +542,18 @@ async fn a_request_goes_to_discord_if_its_list_takes_long() {
 
     assert!(answer.try_recv().unwrap().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_guilds_of_a_bot_that_starts_wait_for_the_lists_only_once() {
+    let (mut scene, _) = moved();
+    let mut waits = || {
+        let (answer, mut answered) = oneshot::channel();
+        scene.lists.work(MemberWork::AwaitArrival(answer), true);
+        answered.try_recv() == Err(TryRecvError::Empty)
+    };
+    assert!(waits());
+
+    tokio::time::advance(Duration::from_secs(3)).await;
+
+    assert!(!waits());
+}
