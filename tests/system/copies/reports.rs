@@ -12,7 +12,7 @@ async fn loses_nothing(library: Library, habit: (&str, &str)) {
     };
 
     for trouble in [|_| Trouble::BotCrashes, Trouble::Deploy, Trouble::PowerOff] {
-        // Not after the last: a lost machine takes its lists of members along, and Discord sends each only once in 30 s.
+        // Discord sends a guild's members only once in 30 s, so no trouble may interrupt its answer.
         if matches!(habit.1, "voice" | "members") {
             let have_ended =
                 |nth| machines.reported(nth, "awaited ") == machines.reported(nth, "ready ");

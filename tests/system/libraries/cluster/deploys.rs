@@ -121,7 +121,7 @@ async fn each_library_gets_its_guilds_and_messages_at_any_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bots_get_the_members_of_other_nodes_guilds_and_discord_is_asked_for_them_once() {
     let nodes = Nodes::start(2, &["--intents=GUILDS,GUILD_MEMBERS", PATIENT]).await;
-    // Lists of members do not move with their shards, so nothing must be left to balance.
+    // All guilds are then on the other node.
     nodes.drain(0).await;
     let guilds = nodes.guilds();
     let scripts = ["members_discordjs.mjs", "members_discordpy.py", "members_discordjs.mjs"];

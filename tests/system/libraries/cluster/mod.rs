@@ -3,6 +3,7 @@
 
 mod deploys;
 mod harms;
+mod members;
 mod reshard;
 
 use std::collections::BTreeSet;
