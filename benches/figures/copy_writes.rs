@@ -28,19 +28,19 @@ const EVENTS: u32 = 6_000_000;
 /// How many events a shard gets between two commits.
 const BATCH: u32 = 500;
 
-struct Shard {
-    world: ShardWorld,
-    copy: GuildCopy,
-    sequence: Sequence,
+pub(crate) struct Shard {
+    pub(crate) world: ShardWorld,
+    pub(crate) copy: GuildCopy,
+    pub(crate) sequence: Sequence,
 }
 
 pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
     eprintln!("the copies of {GUILDS} guilds, twice {EVENTS} events");
-    let (folder, mut shards) = new_copies()?;
+    let (folder, _, mut shards) = new_copies(GUILDS)?;
     Runtime::new()?.block_on(async {
-        pass_events(&mut shards, EVENTS).await;
+        pass_events(&mut shards, EVENTS, INTENTS).await;
         let before = passed_to_kernel()?;
-        pass_events(&mut shards, EVENTS).await;
+        pass_events(&mut shards, EVENTS, INTENTS).await;
         let per_event = (passed_to_kernel()? - before) / f64::from(EVENTS);
         report.add("written for an event", "bytes", None, vec![per_event]);
         let files = fs::read_dir(folder.path().join("guilds"))?;
@@ -54,9 +54,9 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
 /// Reads new and aged copies in turns.
 pub(crate) fn read_aged(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     eprintln!("reading {GUILDS} guilds after {AGING_EVENTS} events each, {rounds} rounds");
-    let ((_new_folder, new), (_aged_folder, mut aged)) = (new_copies()?, new_copies()?);
+    let ((_new_folder, _, new), (_aged_folder, _, mut aged)) = (new_copies(GUILDS)?, new_copies(GUILDS)?);
     Runtime::new()?.block_on(async {
-        pass_events(&mut aged, AGING_EVENTS * u32::try_from(GUILDS)?).await;
+        pass_events(&mut aged, AGING_EVENTS * u32::try_from(GUILDS)?, INTENTS).await;
         let mut pairs = Vec::new();
         for _ in 0..rounds {
             pairs.push((read(&new).await?, read(&aged).await?));
@@ -75,22 +75,22 @@ pub(crate) fn add_aged(report: &mut Report, name: &str, ratio_max: f64, pairs: &
     report.add(format!("{name}, aged to new"), "ratio", Some(Goal::AtMost(ratio_max)), ratios);
 }
 
-fn new_copies() -> Result<(TempDir, Vec<Shard>), Failure> {
+pub(crate) fn new_copies(count: u64) -> Result<(TempDir, Guilds, Vec<Shard>), Failure> {
     let folder = TempDir::new()?;
     fs::write(folder.path().join("identity"), "")?;
     let guilds = Guilds::open(folder.path());
     guilds.note_format(Format::MAX);
-    let options = WorldOptions { seed: 1, guilds: GUILDS, total: ShardTotal::new(SHARDS)? };
+    let options = WorldOptions { seed: 1, guilds: count, total: ShardTotal::new(SHARDS)? };
     let shards = options.total.shards().map(|id| Shard::new(&guilds, &options, id)).collect();
-    Ok((folder, shards))
+    Ok((folder, guilds, shards))
 }
 
-async fn pass_events(shards: &mut [Shard], events: u32) {
+pub(crate) async fn pass_events(shards: &mut [Shard], events: u32, intents: u64) {
     for _ in 0..events / BATCH / SHARDS {
         for shard in &mut *shards {
             let now = UnixMillis::now();
             for _ in 0..BATCH {
-                let event = shard.world.next_event_for(INTENTS, now);
+                let event = shard.world.next_event_for(intents, now);
                 shard.take(&event);
             }
             shard.copy.committed(shard.sequence);
@@ -125,7 +125,7 @@ impl Shard {
         shard
     }
 
-    fn take(&mut self, event: &WorldEvent) {
+    pub(crate) fn take(&mut self, event: &WorldEvent) {
         self.sequence = self.sequence.next();
         self.copy.take(event.name, self.sequence, &Arc::new(format!(r#"{{"d":{}}}"#, event.data)));
     }

@@ -28,6 +28,7 @@ mod kv;
 mod leader_kill;
 mod libraries;
 mod member;
+mod member_lists;
 mod memory;
 mod million;
 mod mortal;
@@ -66,7 +67,7 @@ struct Options {
     /// How often each measurement is repeated.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// The guilds of `million-guilds`.
+    /// The guilds of `million-guilds`, and at most 10,000 for `member-lists`.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     guilds: u32,
     /// Another build of `apolo`, which takes turns with this one in `cost`.
@@ -137,6 +138,8 @@ enum Group {
     Cost,
     /// What the copies of those guilds write in the long run, with their folds and rewrites.
     CopyWrites,
+    /// The disk, writes and processor time that lists of members add to those copies.
+    MemberLists,
     /// Reading those copies after an hour's events, beside new ones.
     AgedGuilds,
     /// From a crash until a discord.js bot serves those guilds again, when they are new and when they have aged.
@@ -192,6 +195,7 @@ impl Group {
             Self::Quiet => quiet::measure(report, rounds),
             Self::Cost => cost::measure(report, rounds, options.beside.as_deref()),
             Self::CopyWrites => copy_writes::measure(report),
+            Self::MemberLists => member_lists::measure(report, options.guilds),
             Self::AgedGuilds => copy_writes::read_aged(report, rounds),
             Self::AgedComeback => comeback::with_aged_guilds(report, rounds),
             Self::Churn => churn::measure(report),
