@@ -54,7 +54,8 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
 /// Reads new and aged copies in turns.
 pub(crate) fn read_aged(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     eprintln!("reading {GUILDS} guilds after {AGING_EVENTS} events each, {rounds} rounds");
-    let ((_new_folder, _, new), (_aged_folder, _, mut aged)) = (new_copies(GUILDS)?, new_copies(GUILDS)?);
+    let ((_new_folder, _, new), (_aged_folder, _, mut aged)) =
+        (new_copies(GUILDS)?, new_copies(GUILDS)?);
     Runtime::new()?.block_on(async {
         pass_events(&mut aged, AGING_EVENTS * u32::try_from(GUILDS)?, INTENTS).await;
         let mut pairs = Vec::new();

@@ -44,7 +44,12 @@ pub(crate) fn measure(report: &mut Report, guilds: u32) -> Result<(), Failure> {
             report.add(format!("written for an event, {name}"), "bytes", None, each(written));
             report.add(format!("processor for an event, {name}"), "µs", None, each(seconds * 1e6));
             if has_lists {
-                report.add("lists afterwards", "MB", None, vec![megabytes_of_lists(folder.path())?]);
+                report.add(
+                    "lists afterwards",
+                    "MB",
+                    None,
+                    vec![megabytes_of_lists(folder.path())?],
+                );
                 let seconds = move_lists(&copies, shards[0].sequence).await?;
                 report.add("moving one shard's lists, without a network", "s", None, vec![seconds]);
             }
@@ -59,7 +64,8 @@ async fn request_all(report: &mut Report, shards: &mut [Shard]) -> Result<(), Fa
         for guild in shard.world.guild_ids().collect::<Vec<_>>() {
             shard.copy.reader().members_or_expect(guild, "\"n\"").await;
             let nonce = Some("n".to_owned());
-            let query = MembersQuery { guild, prefix: String::new(), limit: 0, users: vec![], nonce };
+            let query =
+                MembersQuery { guild, prefix: String::new(), limit: 0, users: vec![], nonce };
             for index in 0.. {
                 let Some(chunk) = shard.world.members_chunk(&query, index) else { break };
                 members += chunk.data.matches(r#""joined_at""#).count();
