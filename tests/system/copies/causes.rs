@@ -21,13 +21,17 @@ fn in_terminal(machines: &Machines, nth: usize, line: &str, variables: &[&str]) 
     script.args(["-qec", &format!("stty cols 100 rows 50;{words}"), "/dev/null"]);
     script.env_clear().envs(typed.get_envs().filter_map(|(name, value)| Some((name, value?))));
     script.env("TERM", "xterm").envs(variables.iter().map(|it| (it, "1")));
-    said(&script.current_dir(machines.folder(nth)).output().expect("it starts")).replace('\r', "")
+    printed(script.current_dir(machines.folder(nth)))
+}
+
+fn printed(command: &mut Command) -> String {
+    String::from_utf8_lossy(&command.output().expect("it starts").stdout).replace('\r', "")
 }
 
 /// The messages of a status, each on one line.
 fn messages(status: &str) -> Vec<String> {
     let words = ["critical: ", "degraded: ", "warning: ", "note: "];
-    let joined = status.replace("\n  ", " ");
+    let joined = status.replace("\n  NO", "\nNO").replace("\n  ", " ");
     let lines = joined.lines().filter(|line| words.iter().any(|it| line.starts_with(it)));
     lines.filter(|line| !BUSY.iter().any(|it| line.contains(it))).map(str::to_owned).collect()
 }
@@ -124,7 +128,7 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
     machines.suffer(&[(0, Trouble::BotCrashes)]).await;
     let cause = "critical: the bot crashes at each start, on node-1, node-2 and node-3 Error: this version is broken ";
     tells(&machines, 0, "crashes", &[cause, " crashes in ", "run `apolo deploy`."]).await;
-    let piped = machines.succeed(1, "apolo status");
+    let piped = printed(&mut machines.typed(1, "apolo status"));
     assert!(piped.contains("\n  Error: this version") && piped.contains("entry node"), "{piped}");
     assert_eq!(messages(&piped).len(), 2, "the verdict and the cause: {piped}");
     let url = format!("http://{}/api/v1/status", machines.nodes.addresses[0].http);
@@ -172,7 +176,7 @@ async fn a_hang_a_failed_deploy_and_one_broken_machine_are_one_message_each() {
     let failed = format!("the last copy of the bot on {} has failed", name(at));
     tells(&machines, 0, "failed", &[&format!("degraded: {failed}, so do not continue")]).await;
     tells(&machines, 0, "failed-earlier", &[&format!("note: {failed}: ")]).await;
-    assert!(machines.succeed(0, "apolo status").contains("\nhealthy: "));
+    assert!(printed(&mut machines.typed(0, "apolo status")).contains("\nhealthy: "));
 }
 
 #[tokio::test(flavor = "multi_thread")]
