@@ -29,6 +29,16 @@ impl Run {
 }
 
 scenarios!(
+    fn lists_are_right_through_random_faults(stage: &mut Stage) {
+        let choices = Choices { trouble: None, ..stage.choices };
+        let mut plans = (stage.seed << 16..).map(|seed| Plan::draw(seed, choices));
+        let plan = plans.find(|it| it.nodes > 1 && it.loads.contains(&Load::Members));
+
+        let run = Run::start(stage.seed, plan.expect("many have members"), &stage.folder);
+
+        stage.run.insert(run).pass(seconds(60));
+    }
+
     fn lists_outlast_two_lost_machines(stage: &mut Stage) {
         let run = with_lists(stage, 5);
 
