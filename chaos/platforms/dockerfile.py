@@ -1,4 +1,4 @@
-"""Builds the unchanged Dockerfile with a test machine's Docker. The base images are made here, because none can be pulled."""
+"""Builds the unchanged Dockerfile with a test machine's Docker. No image can be pulled, so this makes its bases."""
 
 import re
 from pathlib import Path
