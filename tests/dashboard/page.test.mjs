@@ -377,7 +377,7 @@ test('nothing is green of which the node has no news', { skip }, async () => {
   assert.equal(await green(), 8);
 
   mock.nodes[1].version = undefined;
-  await settled('#legend', '2 unknown');
+  await settled('#notes', '2 shards may be down');
   assert.equal(await green(), 5);
   mock.view.lease = false;
   await settled('#legend', '6 unknown');

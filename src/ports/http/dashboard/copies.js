@@ -55,6 +55,7 @@ export class Copies {
 }
 
 // A bot on the WebSocket API has no bot shards, and never counts as ready.
-function isAway({ gateway: { total, copies }, troubles = [] }) {
-  return (total > 0 && copies.ready < copies.wanted) || troubles.some((it) => ['noBot', 'botCrashes', 'botSilent', 'botStopped'].includes(it.kind));
+function isAway({ gateway: { total, copies }, health, troubles = [] }) {
+  return (total > 0 && copies.ready < copies.wanted) || health?.readyShards === 0
+    || troubles.some((it) => ['noBot', 'botCrashes', 'botSilent', 'botStopped'].includes(it.kind));
 }

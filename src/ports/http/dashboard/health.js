@@ -21,6 +21,7 @@ export function verdict(status, counts) {
   for (const { name, drains, lost } of nodes) {
     if (drains && !lost && !(status.draining && name === status.node.name)) notes.push({ text: `${name} is handing off its shards.` });
   }
+  if (counts.unknown && !reasons.length) notes.push({ text: `${plural(counts.unknown, 'shard')} may be down: a node does not answer.` });
   if (counts.behind) notes.push({ text: `${plural(counts.behind, 'shard')} wait${counts.behind === 1 ? 's' : ''} for handlers to catch up.` });
   const level = waiting ? 'waiting' : reasons[0]?.level ?? 'healthy';
   return { level, title: TITLES[level], reasons: reasons.length ? reasons : [{ text: calm(status) }], notes };
