@@ -152,19 +152,16 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for two hangs, and for a warning to become a note"]
-async fn a_hang_a_failed_deploy_and_one_broken_machine_are_one_message_each() {
+#[ignore = "waits for a hang's timeout, and for a warning to become a note"]
+async fn a_failed_deploy_one_broken_machine_and_a_hang_are_one_message_each() {
     let flags = format!("{PATIENT} --hang-timeout 30s");
     let Some((mut machines, at)) = cluster_with(Library::DiscordJs, &[], &flags).await else {
         return;
     };
     is_well(&machines, 0).await;
 
-    machines.suffer(&[(0, Trouble::BotHangs)]).await;
-    let hang = format!("degraded: a process of the bot at {} has answered nothing", name(at));
-    tells(&machines, 0, "hang", &[&hang, "`apolo logs`"]).await;
-    is_well(&machines, 0).await;
-
+    // A hang drops the last events, which is a message of its own.
+    machines.stop_writing();
     set_habit(&machines, "blocks", &[at]);
     assert!(said(&machines.run(0, "apolo deploy")).contains("hang-timeout"));
     tells(&machines, 0, "deploy", &["note: the last deploy has failed", "--hang-timeout"]).await;
@@ -177,6 +174,14 @@ async fn a_hang_a_failed_deploy_and_one_broken_machine_are_one_message_each() {
     tells(&machines, 0, "failed", &[&format!("degraded: {failed}, so do not continue")]).await;
     tells(&machines, 0, "failed-earlier", &[&format!("note: {failed}: ")]).await;
     assert!(printed(&mut machines.typed(0, "apolo status")).contains("\nhealthy: "));
+
+    machines.succeed(0, "apolo deploy");
+    is_well(&machines, 0).await;
+    let at = name(machines.places(0).await[0]);
+    machines.keep_writing(WRITE_EVERY);
+    machines.suffer(&[(0, Trouble::BotHangs)]).await;
+    let hang = format!("degraded: a process of the bot at {at} has answered nothing");
+    tells(&machines, 0, "hang", &[&hang, "`apolo logs`"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
