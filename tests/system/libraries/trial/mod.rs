@@ -85,8 +85,8 @@ struct Trial {
     interrupted: Vec<ShardId>,
     /// hikari keeps no member counts. The others count a join twice if a crash of their entry node repeats it.
     has_exact_counts: bool,
-    /// Whether a shard may have moved, which leaves its members behind. Discord then gets a new process's request for
-    /// them, and refuses one within 30 s of the last, as it would without apolo.
+    /// Whether a fault may have cost lists of members, as a lost session does. Discord then gets a new process's request
+    /// for them, and refuses one within 30 s of the last, as it would without apolo.
     may_lack_members: bool,
     /// How many identifies were unavoidable.
     identifies: u64,
