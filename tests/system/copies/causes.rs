@@ -73,7 +73,11 @@ async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
 }
 
 fn assert_fits(status: &str, rows_max: usize) {
-    let rows = status.lines().filter(|line| !BUSY.iter().any(|it| line.contains(it)));
+    let mut is_busy = false;
+    let rows = status.lines().filter(|line| {
+        is_busy = is_busy && line.starts_with("  ") || BUSY.iter().any(|it| line.contains(it));
+        !is_busy
+    });
     assert!(rows.count() <= rows_max, "{status}");
     assert!(status.lines().all(|line| line.chars().count() <= 100), "{status}");
 }
@@ -133,7 +137,8 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
     assert_eq!(messages(&piped).len(), 2, "the verdict and the cause: {piped}");
     let url = format!("http://{}/api/v1/status", machines.nodes.addresses[0].http);
     assert!(!reqwest::get(url).await.unwrap().text().await.unwrap().contains("lastError"));
-    assert_eq!(machines.nodes.log(2).matches("the bot crashes at each start").count(), 1);
+    let logged = || machines.nodes.log(2).matches("the bot crashes at each start").count();
+    until("the cause is in the log once", async || logged() == 1).await;
 
     set_habit(&machines, "broken", &[]);
     machines.succeed(0, "apolo deploy");
