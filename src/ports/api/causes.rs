@@ -11,10 +11,10 @@ use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
 pub const BOT_CRASHES: &str = "botCrashes";
 
 /// The kinds that follow whenever the bot gets no events.
-const UNSERVED: &str = "botAwaited unconnected behind loading commands";
+const UNSERVED: &str = "botAwaited shardsUnstarted unconnected behind loading commands";
 
 /// The kinds that follow whenever shards can't connect.
-const NO_SHARDS: &str = "shards shardsDown flapping";
+const NO_SHARDS: &str = "shards shardsDown shardsUnstarted flapping";
 
 /// Each kind of cause with the kinds that follow from it, the most urgent first. No kind may follow from itself, not
 /// even through others.
@@ -39,6 +39,7 @@ const EFFECTS: &[(&str, &[&str])] = &[
     ("lost", &["linkDown"]),
     ("silent", &["linkDown"]),
     ("shards", &["shardsDown"]),
+    ("consumers", &["shardsUnstarted"]),
 ];
 
 /// The kinds whose sentence can name several nodes.
@@ -133,7 +134,7 @@ impl Trouble {
             "diskStalled" => "Check that disk, and what else writes to it.",
             "noLeader" => "Look for a slow disk or link.",
             "commands" => "See `apolo logs`.",
-            "shards" | "shardsDown" => "See `apolo shards`.",
+            "shards" | "shardsDown" | "shardsUnstarted" => "See `apolo shards`.",
             _ => return None,
         };
         Some(step.replace("NODE", self.node.as_deref().unwrap_or_default()))
@@ -171,7 +172,9 @@ fn of_shards(view: &StatusView) -> Option<Trouble> {
     let (missing, total) = (health.total_shards - health.ready_shards, health.total_shards);
     let verb = if missing == 1 { "is" } else { "are" };
     let text = format!("{missing} of {total} shards {verb} not connected");
-    Trouble::of("shardsDown", health.status, Some(text))
+    // The shards of a new cluster wait until the bot has named its intents.
+    let is_new = view.shards.iter().all(|it| it.node.is_none() && it.session.is_none());
+    Trouble::of(if is_new { "shardsUnstarted" } else { "shardsDown" }, health.status, Some(text))
 }
 
 #[cfg(test)]
@@ -209,6 +212,19 @@ mod tests {
         assert_eq!(only.error.as_deref(), Some("Error: no module"));
         let step = "7 crashes in 22 s. 80 events wait. Fix the code, and run `apolo deploy`.";
         assert_eq!(only.step.as_deref(), Some(step));
+    }
+
+    #[test]
+    fn a_bot_that_crashes_explains_only_shards_that_have_never_started() {
+        let mut view = sample_view(1);
+        view.troubles.push(trouble(BOT_CRASHES, "", Degraded, "it crashes; 3 crashes in 1 s"));
+        view.health.iter_mut().for_each(|it| (it.status, it.ready_shards) = (Critical, 0));
+        assert_eq!(causes(&view).len(), 2);
+
+        (view.shards[0].node, view.shards[0].session) = (None, None);
+
+        let [only] = &causes(&view)[..] else { panic!("one cause") };
+        assert_eq!((only.level, &*only.text), (Critical, "it crashes"));
     }
 
     #[test]
