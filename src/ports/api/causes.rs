@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use serde::Serialize;
 
-use super::{ReadinessCondition, StatusView, Trouble, notes::warnings, readiness};
+use super::{ReadinessCondition, ShardPhase, StatusView, Trouble, notes::warnings, readiness};
 use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
 
 /// The kind of the trouble of a bot that crashes at each start. Its text ends with `; ` and the number of crashes.
@@ -173,7 +173,8 @@ fn of_shards(view: &StatusView) -> Option<Trouble> {
     let verb = if missing == 1 { "is" } else { "are" };
     let text = format!("{missing} of {total} shards {verb} not connected");
     // The shards of a new cluster wait until the bot has named its intents.
-    let is_new = view.shards.iter().all(|it| it.node.is_none() && it.session.is_none());
+    let is_idle = |phase| matches!(phase, ShardPhase::Unassigned | ShardPhase::Elsewhere);
+    let is_new = view.shards.iter().all(|it| is_idle(it.phase) && it.session.is_none());
     Trouble::of(if is_new { "shardsUnstarted" } else { "shardsDown" }, health.status, Some(text))
 }
 
@@ -221,7 +222,7 @@ mod tests {
         view.health.iter_mut().for_each(|it| (it.status, it.ready_shards) = (Critical, 0));
         assert_eq!(causes(&view).len(), 2);
 
-        (view.shards[0].node, view.shards[0].session) = (None, None);
+        (view.shards[0].phase, view.shards[0].session) = (ShardPhase::Elsewhere, None);
 
         let [only] = &causes(&view)[..] else { panic!("one cause") };
         assert_eq!((only.level, &*only.text), (Critical, "it crashes"));

@@ -157,6 +157,17 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_has_never_logged_in_is_the_cause_of_its_waiting_shards() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+
+    machines.start(0, "apolo run -- node missing.mjs");
+
+    until("the node", async || machines.copies(0).await.is_some()).await;
+    let parts = ["critical: the bot crashes at each start", "Error: Cannot find module"];
+    tells(&machines, 0, "first", &parts).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for a hang's timeout, and for a warning to become a note"]
 async fn a_failed_deploy_one_broken_machine_and_a_hang_are_one_message_each() {
     let flags = format!("{PATIENT} --hang-timeout 30s");
