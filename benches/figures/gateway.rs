@@ -162,7 +162,7 @@ async fn take_turn(
     shards: u32,
 ) -> Result<Turn, Failure> {
     let url = match entry {
-        Some(entry) => format!("ws://{entry}/?v=10&encoding=json"),
+        Some(entry) => harness::bot::url(entry),
         None => format!("{}/?v=10&encoding=json&compress=zstd-stream", discord.gateway_url()),
     };
     let (arrivals, began) = (Arrivals::default(), Instant::now());
@@ -204,7 +204,7 @@ async fn fill(report: &mut Report) -> Result<(), Failure> {
     eprintln!("filling the backlogs of {shards} shards");
     let cluster = Cluster::start(simulator(shards).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(home));
+    let url = harness::bot::url(cluster.nodes.gateway(home));
     let _client = Client::start(&url, [0, 1], &Arrivals::default(), SLOW_FOR).await?;
     let idle = cluster.resident(home)?;
     cluster.simulator.set_event_rate(per_second);

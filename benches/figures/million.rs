@@ -109,7 +109,7 @@ async fn start_bot(
     bot_shards: u32,
     bot_threads: &Handle,
 ) -> Result<Vec<Client>, Failure> {
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(ENTRY));
+    let url = harness::bot::url(cluster.nodes.gateway(ENTRY));
     let cores = available_parallelism()?.get();
     let start = |index: u32| {
         let url = url.clone();

@@ -67,7 +67,7 @@ pub(crate) async fn start(nodes: usize, per_second: u32) -> Result<Cluster, Fail
 
 /// Connects the bot to a node, and waits for its guilds.
 pub(crate) async fn connect(cluster: &Cluster, node: usize) -> Result<Client, Failure> {
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(node));
+    let url = harness::bot::url(cluster.nodes.gateway(node));
     Client::start(&url, [0, 1], &Arrivals::default(), Duration::ZERO).await
 }
 
