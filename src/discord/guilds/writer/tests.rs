@@ -319,3 +319,19 @@ fn a_standby_whose_file_has_less_than_it_has_promised_refuses_the_copy() {
         assert_eq!(scene.writer.copies.is_empty(), is_cut);
     }
 }
+
+#[test]
+fn the_lists_of_a_shard_that_has_left_make_room_before_the_guilds_do() {
+    let mut scene = Scene::new();
+    scene.open();
+    scene.begin();
+    scene.writer.work(scene.id, CopyWork::Close);
+    let lists = members::path(scene.folder.path(), SHARD);
+    fs::write(&lists, "").unwrap();
+
+    scene.look(FREE_AGAIN);
+    assert!(lists.exists());
+    scene.look(FREE_AGAIN - 1);
+
+    assert!(!lists.exists() && scene.path().exists());
+}
