@@ -39,6 +39,11 @@ const STEP_WITHIN: Duration = Duration::from_mins(16);
 /// How many lines of a process that has failed are shown. A stack trace follows the cause.
 const LAST_LINES: usize = 25;
 
+const AWAITS_COPIES: &str = "waiting until all copies are ready";
+
+/// Why that may never happen.
+const NEVER_CONNECTED: &str = "the bot has never connected to a node's gateway; if it talks to Discord itself, give its library the node's address: see docs/other-libraries.md";
+
 /// What programs print if they can't run twice.
 const CONFLICTS: [&str; 6] =
     ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
@@ -50,7 +55,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut number = None;
     while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
         let view = client.view().await.ok().filter(|view| view.lease);
-        if let Some(copies) = view.and_then(|view| view.gateway?.copies) {
+        let gateway = view.and_then(|view| view.gateway).unwrap_or_default();
+        if let Some(copies) = gateway.copies {
             heard = Instant::now();
             if copies.deploy > *number.get_or_insert(copies.deploy) {
                 return Err(CommandFailure::failed(
@@ -69,6 +75,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
             };
             if step != shown {
                 say(escaped(&step))?;
+                if step == AWAITS_COPIES && gateway.total.is_none() {
+                    warn(NEVER_CONNECTED);
+                }
                 (shown, advanced) = (step, heard);
             }
         }
@@ -95,10 +104,7 @@ fn step(copies: &CopiesView) -> Result<Option<String>, String> {
     // A bot copy that has moved meanwhile has started with the new code, but no node has judged it.
     match copies.rows.iter().find_map(CopyRow::crash) {
         Some(crash) => Err(crash),
-        None => {
-            Ok((copies.ready < copies.wanted)
-                .then(|| "waiting until all copies are ready".to_owned()))
-        }
+        None => Ok((copies.ready < copies.wanted).then(|| AWAITS_COPIES.to_owned())),
     }
 }
 

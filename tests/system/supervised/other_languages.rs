@@ -25,6 +25,19 @@ async fn a_deploy_never_runs_two_processes_of_a_bot_that_bypasses_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_deploy_command_says_why_such_a_bot_does_not_get_ready() {
+    let bot = BotFolder::new().await;
+    let _line = bot.start(&format!("{RUN} sh bot.sh"));
+    bot.pid("pid", 0).await;
+
+    // It fails while the node is still starting.
+    let mut again = bot.command("sh -c 'until $APOLO deploy; do sleep 0.2; done'");
+    let _deploy = ShellLine::start(&mut again);
+
+    bot.says("the bot has never connected to a node's gateway").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_library_that_prepares_its_guilds_in_the_background_drops_no_waiting_message() {
     if !works(HAS_PYTHON) {
         return;
