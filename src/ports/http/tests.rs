@@ -274,6 +274,10 @@ async fn headers_without_bounds_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn callers_on_the_port_cannot_keep_the_owner_from_the_socket() {
+    // Both ends of the connections need more than the 1,024 files that a user may usually open.
+    let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    limit.current = limit.current.map(|current| current.max(4_096));
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, limit).unwrap();
     step_paused_clock();
     let running = start(None).await;
     let mut idle = Vec::new();
