@@ -20,12 +20,12 @@ export class Mock {
     this.asked = [];
     this.nodes = Array.from({ length: nodes }, (_, n) => ({
       id: `${(0x9c41 + n * 7_919).toString(16)}`, name: names(n), role: n === 0 ? 'leader' : n < 5 ? 'voter' : 'learner',
-      lost: false, drains: false, shards: 0, boot: 3, version: '0.4.0', lag: n ? Math.floor(this.random() * 3) : 0,
+      lost: false, drains: false, shards: 0, boot: 3, version: '0.5.0', lag: n ? Math.floor(this.random() * 3) : 0,
       roundTripUs: n ? 300 + Math.floor(1_000 * this.random()) : 0, uptimeMs: 9_400_000 - n * 61_000,
     }));
     this.shards = Array.from({ length: shards }, (_, shard) => this.row(shard, this.nodes[shard % nodes].name));
     this.view = {
-      node: { id: this.nodes[0]?.id ?? 'a1', name: names(0), version: '0.4.0', uptimeMs: 0 },
+      node: { id: this.nodes[0]?.id ?? 'a1', name: names(0), version: '0.5.0', uptimeMs: 0 },
       waiting: null, leader: this.nodes[0]?.name ?? null, term: 4, lease: true, storeFailure: null, writeUnderWayMs: null, silentMs: 0,
       draining: false, halted: null,
       identifies: { max_concurrency: 16, total: 1_000, remaining: 952, resets_at: Date.now() + 4 * 3_600_000 + 900_000 },
