@@ -67,6 +67,40 @@ scenarios!(
         run.serves(5, old);
     }
 
+    fn a_process_that_returns_after_a_failover_gets_no_lent_event_again(stage: &mut Stage) {
+        let (run, old, new) = begin_takeover(stage, 3);
+        // This change waits for the new process, so the next owner replays all later events.
+        let guilds = run.guilds();
+        let (changed, others) = guilds.split_at(run.world.plan.shards as usize);
+        changed.iter().for_each(|it| _ = run.world.discord.lock().cause(*it, true));
+        let lent: Vec<_> = others.iter().map(|it| run.write(*it)).collect();
+        run.pass(seconds(2));
+        assert!(run.has_shards(1) && lent.iter().all(|it| old.got.lock().events.contains(it)));
+
+        run.kill(1);
+        run.pass(seconds(4));
+        new.kill();
+
+        run.serves(10, old);
+        run.loses_nothing(5);
+        let events = old.got.lock().events.clone();
+        assert_eq!(events.iter().filter(|it| lent.contains(it)).count(), lent.len());
+    }
+
+    fn a_process_that_returns_before_it_is_ready_gets_no_event_too_early(stage: &mut Stage) {
+        (stage.habits.prepares, stage.habits.ignores) = (Some(seconds(8)), true);
+        let run = stage.nodes(1, "");
+        let old = run.launch(0, [0, 1]);
+        run.within(2, "it has its guilds", |_| old.got.lock().ready_at.is_some());
+        let new = run.launch(0, [0, 1]);
+        run.within(2, "the old process hands over", |_| new.count("READY") == 1);
+
+        new.kill();
+
+        run.loses_nothing(10);
+        assert_eq!(old.count("READY"), 1);
+    }
+
     fn the_new_process_gets_the_events_that_the_old_one_hangs_with(stage: &mut Stage) {
         let (run, old, new) = begin_takeover(stage, 1);
         run.loses_nothing(1);

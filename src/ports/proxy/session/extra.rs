@@ -83,7 +83,10 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let intents = IntentFilter::new(process.intents, relay.state().session_intents());
         let mut knowledge =
             ProcessKnowledge::new(Library::of(&process.library), intents, Calls::of_others());
-        let (ready_at, progress, presence, feeds) = match memory.into_known(now) {
+        let known = memory.into_known(now);
+        let is_unstarted =
+            known.as_ref().map_or(connection.socket.is_starting, |it| it.is_unstarted);
+        let (ready_at, progress, presence, feeds) = match known {
             Some(known) => {
                 knowledge.take_guilds_of(known.knowledge);
                 (Some(0), known.progress, known.presence, known.feeds)
@@ -97,7 +100,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         Self {
             connection,
             client,
-            known: KnownProcess { progress, knowledge, presence, feeds },
+            known: KnownProcess { progress, knowledge, presence, feeds, is_unstarted },
             ready_at,
             unread: unread.into(),
             reading: None,

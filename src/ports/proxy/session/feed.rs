@@ -15,6 +15,9 @@ use apolo_shards::backlog::{Acknowledgement, Needs};
 /// How often an owner hears that a process is reading, even if it has handled no event of that shard.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
+/// How many lent events of a shard a process that has handed over remembers. A failover replays about 2,000 at most.
+const LENT_KEPT_MAX: usize = 4_096;
+
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) channel: Option<Channel>,
@@ -103,9 +106,9 @@ impl Feed {
     pub(super) fn handle(&mut self, position: Checkpoint, is_early: bool) {
         if is_early {
             self.singles.push(position);
-            // A process that has handed over may serve for long, and subscribes at no other owner.
-            if self.is_released() {
-                self.early.remove(&position);
+            // A process that has handed over may serve for long, and may take over again after a failover.
+            if self.is_released() && self.early.len() > LENT_KEPT_MAX {
+                self.early.pop_first();
             }
         } else {
             self.handled = self.handled.max(position);
@@ -207,5 +210,18 @@ mod tests {
 
         assert_eq!(written, [true, true, false, false, true, false, false, true]);
         assert!(feed.early.is_empty());
+    }
+
+    #[test]
+    fn a_process_that_has_handed_over_remembers_only_its_newest_lent_events() {
+        let mut feed = Feed { stage: FeedStage::Released, ..Feed::new(Needs::Nothing) };
+        let at = |sequence| Checkpoint { session: SessionNumber(1), sequence: Sequence(sequence) };
+
+        for sequence in 1..=LENT_KEPT_MAX as u64 + 1 {
+            feed.write(at(sequence), true);
+            feed.handle(at(sequence), true);
+        }
+
+        assert_eq!([1, 2].map(|sequence| feed.write(at(sequence), false)), [true, false]);
     }
 }

@@ -183,8 +183,7 @@ impl BotSession<'_, '_> {
         if !self.progress.journal().has_read(position) {
             return;
         }
-        self.life.read_guilds(self.waits_for_listeners(), Instant::now());
-        self.subscriptions.events_wait = self.life.awaits_ready();
+        self.await_listeners(Instant::now());
         self.start_loaded();
         traffic::began("identified");
         let (bot_shard, took_ms) = (self.claim.process.bot_shard, self.began.elapsed().as_millis());

@@ -31,6 +31,8 @@ pub(in crate::proxy) struct KnownProcess {
     pub(super) presence: Option<ShownPresence>,
     /// Which events it has got, by the bot shard that they were sent to.
     pub(super) feeds: BTreeMap<(BotShard, ShardTotal, ShardId), Feed>,
+    /// Whether its events have yet to wait for its ready listeners.
+    pub(super) is_unstarted: bool,
 }
 
 impl ProcessMemory {
@@ -50,8 +52,11 @@ impl BotSession<'_, '_> {
     }
 
     /// Continues after the connection's last role.
-    pub(super) fn remember(&mut self, known: KnownProcess) {
-        let KnownProcess { progress, knowledge, presence, feeds } = known;
+    pub(super) fn remember(&mut self, known: KnownProcess, now: Instant) {
+        let KnownProcess { progress, knowledge, presence, feeds, is_unstarted } = known;
+        if is_unstarted {
+            self.await_listeners(now);
+        }
         self.knowledge.take_guilds_of(knowledge);
         self.progress = progress;
         if let Some(presence) = presence {
@@ -75,6 +80,7 @@ impl BotSession<'_, '_> {
                 feeds: (self.subscriptions.into_feeds())
                     .map(|(shard, feed)| ((bot_shard, shards, shard), feed))
                     .collect(),
+                is_unstarted: self.life.left_unstarted(),
             })),
             None => ProcessMemory::Unknown,
         }

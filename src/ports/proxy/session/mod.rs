@@ -189,7 +189,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             claim,
         };
         if let Some(known) = known {
-            session.remember(known);
+            session.remember(known, now);
         }
         session
     }

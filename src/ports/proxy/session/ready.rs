@@ -18,6 +18,12 @@ use apolo_base::model::Unpoisoned as _;
 use apolo_consensus::state::claims::ClaimRequest;
 
 impl BotSession<'_, '_> {
+    /// Begins the wait, if the process needs one.
+    pub(super) fn await_listeners(&mut self, now: Instant) {
+        self.life.read_guilds(self.waits_for_listeners(), now);
+        self.subscriptions.events_wait = self.life.awaits_ready();
+    }
+
     /// Ends the wait when it is over. Call it periodically.
     pub(super) fn follow_wait(&mut self, now: Instant) {
         let is_starting = self.connection.socket.is_starting;
@@ -47,7 +53,7 @@ impl BotSession<'_, '_> {
     }
 
     /// Whether the events wait until the process is ready. A bot without a backlog would read them in the history too.
-    pub(super) fn waits_for_listeners(&self) -> bool {
+    fn waits_for_listeners(&self) -> bool {
         let has_backlog = !self.gateway.relay.backlogs().time().is_zero();
         (self.connection.socket.is_starting || self.is_unknown())
             && (has_backlog || self.has_predecessor())

@@ -167,6 +167,8 @@ pub(super) struct SessionLife {
     hung_after: Option<u64>,
     /// The phase in which it was interrupted, if the process can go on from there in another role.
     left_claim_in: Option<Phase>,
+    /// Whether it was interrupted before its start was over.
+    left_unstarted: bool,
 }
 
 /// The start.
@@ -185,6 +187,7 @@ impl SessionLife {
             is_ending: false,
             hung_after: None,
             left_claim_in: None,
+            left_unstarted: false,
         }
     }
 
@@ -305,6 +308,10 @@ impl SessionLife {
         self.left_claim_in
     }
 
+    pub(super) const fn left_unstarted(&self) -> bool {
+        self.left_unstarted
+    }
+
     pub(super) fn interrupt(&mut self, interruption: Interruption, facts: EndFacts) -> EndStep {
         if self.is_assisting() {
             return match interruption {
@@ -317,6 +324,7 @@ impl SessionLife {
         }
         self.hung_after = facts.hangs_after;
         self.left_claim_in = facts.can_go_on.then_some(self.phase);
+        self.left_unstarted = !self.has_started();
         match interruption {
             Interruption::Takeover => EndStep::LastPing(PingCause::Takeover),
             Interruption::Outranked => EndStep::LastPing(PingCause::Outranked),

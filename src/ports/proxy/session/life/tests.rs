@@ -239,3 +239,15 @@ fn a_displaced_process_goes_on_without_ready_only_if_it_can_and_has_read_its_eve
         }
     }
 }
+
+#[test]
+fn a_displaced_process_waits_for_its_ready_listeners_again_only_if_it_had_not_started() {
+    let unstarted = with_claim().map(|mut life| {
+        life.interrupt(Interruption::Takeover, IDLE);
+        life.answer(PingCause::Takeover, Ok(()), true);
+        life.interrupt(Interruption::ClaimLost, IDLE);
+        life.left_unstarted()
+    });
+
+    assert_eq!(unstarted.collect::<Vec<_>>(), [true, true, true, true, true, false, false]);
+}
