@@ -78,11 +78,8 @@ fn the_readme_has_the_figures_of_the_other_pages() {
     let section = |heading| {
         readme.split(heading).nth(1).and_then(|it| it.split("\n## ").next()).expect("the section")
     };
-    let rows = section("## What your users feel").lines().filter(|line| line.starts_with("| "));
-    let results = rows
-        .flat_map(|row| row.split('|').skip(2))
-        .chain([section("## Figures")])
-        .flat_map(str::split_whitespace);
+    let sections = ["## What your users feel", "## Figures"].map(section);
+    let results = sections.into_iter().flat_map(str::split_whitespace);
     let results = results.map(|word| word.trim_matches(['(', ')', '*']));
     let figures = results.filter(|word| word.bytes().any(|byte| byte.is_ascii_digit()));
 
