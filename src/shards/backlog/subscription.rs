@@ -50,6 +50,8 @@ impl Subscription {
 
     /// The process has handed over. From now on, `sink` gets the events that need not wait for its successor.
     pub fn assist(&self, intents: Intents, sink: Sink) {
+        // Without a backlog, the successor catches up by itself, and would answer a lent message again.
+        let intents = if self.shared.lock().time.is_zero() { Intents::empty() } else { intents };
         let sink = self.shared.marking(sink);
         self.change(|queue, now| {
             if let Some(reader) = queue.release(self.id, self.shard, false) {

@@ -1,5 +1,6 @@
 // Catches up by itself: when it is ready, it handles the channel's messages since the last one that it has noted.
 import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Routes } from "discord.js";
 import { answer, CHANNEL, client, habit, on, run, version } from "./plain.mjs";
 
@@ -21,6 +22,8 @@ on("login", () => (loginAt = Date.now()));
 on("ready", async () => {
   const after = existsSync("last") && readFileSync("last", "utf8");
   if (!after || version === "broken") return;
+  // Its request is slow, so further messages come meanwhile.
+  await sleep(1_000);
   const missed = await client.rest.get(Routes.channelMessages(CHANNEL), { query: new URLSearchParams({ after, limit: 100 }) });
   for (const message of missed.reverse()) if (isNew(message)) await answer(message);
 });

@@ -122,4 +122,23 @@ scenarios!(
         });
         run.within(2, "the earlier one is counted", |_| dropped() == before + 1);
     }
+
+    fn without_a_backlog_an_old_process_gets_only_commands_while_the_new_one_loads(
+        stage: &mut Stage,
+    ) {
+        (stage.habits.guild, stage.habits.prepares) =
+            (Duration::from_millis(400), Some(seconds(4)));
+        let (run, old, _) = stage.hosts(1, "--backlog-time 0");
+        run.set_events_per_second(0.0);
+        let (new, guild) = (run.deploy(), run.guilds()[0]);
+        run.within(2, "the old process hands over", |_| new.count("READY") == 1);
+
+        let message = run.write(guild);
+        run.world.discord.lock().interact(guild);
+
+        run.within(1, "the command comes", |_| old.count("INTERACTION_CREATE") == 1);
+        run.within(20, "the new process has its guilds", |_| new.got.lock().ready_at.is_some());
+        run.within(1, "it gets the message", |_| new.got.lock().events.contains(&message));
+        assert_eq!(run.deployed(15), Ok(()));
+    }
 );

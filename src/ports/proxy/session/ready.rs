@@ -55,8 +55,7 @@ impl BotSession<'_, '_> {
     /// Whether the events wait until the process is ready. A bot without a backlog would read them in the history too.
     fn waits_for_listeners(&self) -> bool {
         let has_backlog = !self.gateway.relay.backlogs().time().is_zero();
-        (self.connection.socket.is_starting || self.is_unknown())
-            && (has_backlog || self.has_predecessor())
+        has_backlog && (self.connection.socket.is_starting || self.is_unknown())
     }
 
     /// Whether neither the scripts nor the library's name tell when the process can use its guilds.
