@@ -4,11 +4,13 @@
 //! for at most half of Discord's buffer, and not for events that were named. Older ones wait in memory alone. Before the
 //! checkpoint passes them, the cluster commits a note, from which the next owner counts them.
 
+use tokio::time::Instant;
+
 use super::{
     queue::EventQueue,
     shard::{Run, ShardBacklog},
 };
-use apolo_base::model::{Checkpoint, Sequence};
+use apolo_base::model::{BotShard, Checkpoint, Sequence};
 use apolo_consensus::state::claims::BacklogNote;
 use apolo_discord::gateway::ReplayBuffer;
 
@@ -54,6 +56,15 @@ impl ShardBacklog {
             }
         }
         (!behind.is_empty()).then_some(BacklogNote { counted, behind })
+    }
+
+    /// Follows which processes are connected to this node, and are thus lost with it.
+    pub(super) fn follow_entry_nodes(&mut self, is_here: impl Fn(BotShard) -> bool, now: Instant) {
+        if matches!(self.run, Run::Running | Run::Paused) {
+            for queue in self.queues.values_mut() {
+                queue.follow_entry_node(is_here(queue.bot_shard()), now);
+            }
+        }
     }
 
     /// The cluster has committed this note.

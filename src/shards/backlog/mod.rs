@@ -283,6 +283,7 @@ impl Backlogs {
                 self.remove(shared);
             } else if backlog.is_serving {
                 backlog.follow(state.claims(), newest, now);
+                backlog.follow_entry_nodes(|it| enters_at_owner(&state, it, *shard), now);
                 if backlog.bytes() > 0 {
                     shared.changed.notify_one();
                 }
@@ -470,6 +471,12 @@ impl SharedBacklog {
     fn lock(&self) -> MutexGuard<'_, ShardBacklog> {
         self.backlog.lock().unpoisoned()
     }
+}
+
+/// Whether the process of a bot shard is connected to the owner of `shard`.
+fn enters_at_owner(state: &State, bot_shard: BotShard, shard: ShardId) -> bool {
+    let entry_node = state.claims().of(bot_shard).map(|claim| claim.node);
+    state.shards().get(&shard).zip(entry_node).is_some_and(|(shard, node)| shard.is_owned_by(node))
 }
 
 fn newest_claim(state: &State) -> Epoch {

@@ -414,6 +414,7 @@ impl ShardBacklog {
     /// Asks the processes to acknowledge at once, because the shard stops.
     pub(super) fn stop(&mut self) {
         (self.run, self.commands) = (Run::Stopping, None);
+        self.queues.values_mut().for_each(EventQueue::leave_written_to_entry_node);
         self.tell_readers(&Delivery::Hurry);
     }
 

@@ -37,6 +37,25 @@ fn restart_with_a_backlog(stage: &mut Stage, count: usize) -> (&mut Run, Vec<u64
     (run, events)
 }
 
+/// A process hangs with more messages than the checkpoint waits for. Its entry node owns their shard, and is taken away.
+fn lose_a_hung_process(stage: &mut Stage, take_away: fn(&mut Run, usize)) {
+    let run = stage.with_small_buffers(41).nodes(3, "");
+    run.set_events_per_second(0.0);
+    let owner = run.owner_of(WRITTEN);
+    let hung = run.connect(owner, [0, 1]);
+    run.pass(seconds(3));
+    hung.hang();
+    let events = run.chat(200, 25);
+    run.pass(seconds(4));
+
+    run.allow_repeats();
+    take_away(run, owner);
+    run.pass(seconds(10));
+    hung.kill();
+
+    run.gets_the_newest((owner + 1) % 3, [0, 1], &events, 100);
+}
+
 scenarios!(
     fn waiting_messages_outlast_a_heartbeat_and_a_restart(stage: &mut Stage) {
         let (run, _) = restart_with_a_backlog(stage, 30);
@@ -63,6 +82,14 @@ scenarios!(
 
         run.loses_nothing(15);
         assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn the_messages_of_a_hung_process_are_counted_if_its_machine_dies(stage: &mut Stage) {
+        lose_a_hung_process(stage, Run::kill);
+    }
+
+    fn the_messages_of_a_hung_process_are_counted_once_if_its_node_is_drained(stage: &mut Stage) {
+        lose_a_hung_process(stage, |run, owner| run.suffer([Drained(owner)]));
     }
 
     fn without_a_quorum_heartbeats_pass_the_checkpoint_and_keep_the_session(stage: &mut Stage) {

@@ -12,7 +12,7 @@ use apolo_consensus::state::claims::{ClaimStatus, Claims};
 const BLOCKS_FOR: Duration = Duration::from_secs(10);
 
 /// A process acknowledges an event within some two seconds. One that takes this long is behind.
-const STUCK_AFTER: Duration = Duration::from_secs(5);
+pub(super) const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 impl EventQueue {
     /// Follows the committed claims, which may be older than the subscription.

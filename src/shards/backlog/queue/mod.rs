@@ -83,6 +83,8 @@ pub(super) struct EventQueue {
     is_claimed: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
     is_noted: bool,
+    /// Whether the note includes the written events, because their process is stuck and its entry node is this one.
+    notes_written: bool,
     /// How many events of the last owner's note are not counted as dropped, because the replay should bring them.
     expected_repeats: u64,
     /// Whether nothing is sent, because the node has no lease.
@@ -140,6 +142,7 @@ impl EventQueue {
             got_incomplete_guilds: false,
             is_claimed: false,
             is_noted: false,
+            notes_written: false,
             expected_repeats: 0,
             is_paused: false,
             heard: now,

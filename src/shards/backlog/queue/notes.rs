@@ -1,12 +1,14 @@
 //! A queue's part in the note for the shard's next owner.
 
-use super::{DropReason, EventQueue};
+use tokio::time::Instant;
+
+use super::{DropReason, EventQueue, flow::STUCK_AFTER};
 use apolo_base::model::{Checkpoint, Sequence, SessionNumber};
 
 impl EventQueue {
     /// The event before the first unwritten one, unless the cluster knows that it may be lost.
     pub(in crate::backlog) fn unnoted_after(&self, session: SessionNumber) -> Option<Sequence> {
-        if self.is_noted { None } else { self.waits_at(session, self.written) }
+        if self.is_noted { None } else { self.waits_at(session, self.left_to_entry_node()) }
     }
 
     /// The number of events that a move at `counted` would lose, with the `held` commands. `None` if the queue has
@@ -17,13 +19,24 @@ impl EventQueue {
         far: Checkpoint,
         held: usize,
     ) -> Option<usize> {
-        let unwritten = self.after(self.written);
+        let unwritten = self.after(self.left_to_entry_node());
         if held > 0 || unwritten < self.after(far) || self.is_claimed && self.owes_guilds() {
             let lost = self.entries.range(unwritten..self.after(counted).max(unwritten));
             return Some(lost.filter(|entry| entry.is_open()).count() + held);
         }
         self.is_noted = false;
         None
+    }
+
+    /// An entry node counts the written events that a move loses, but not if it is lost together with the owner.
+    pub(in crate::backlog) fn follow_entry_node(&mut self, is_here: bool, now: Instant) {
+        let is_stuck = self.entries.front().is_some_and(|oldest| now >= oldest.at + STUCK_AFTER);
+        self.notes_written = is_here && is_stuck;
+    }
+
+    /// The shard stops in an orderly way, so each entry node can count what it has written.
+    pub(in crate::backlog) const fn leave_written_to_entry_node(&mut self) {
+        self.notes_written = false;
     }
 
     /// The cluster has committed a note that names this queue.
@@ -48,5 +61,10 @@ impl EventQueue {
     pub(in crate::backlog) fn settle_loss(&mut self) {
         let missing = std::mem::take(&mut self.expected_repeats);
         self.inherit_loss(missing, 0);
+    }
+
+    /// The last event that needs no note, because the entry node counts it if it is lost.
+    fn left_to_entry_node(&self) -> Checkpoint {
+        if self.notes_written { Checkpoint::default() } else { self.written }
     }
 }

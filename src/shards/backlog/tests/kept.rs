@@ -60,6 +60,34 @@ fn the_checkpoint_does_not_wait_for_named_events_and_the_next_owner_counts_them(
 }
 
 #[test]
+fn the_events_of_a_hung_process_are_noted_only_if_its_entry_node_would_be_lost_with_the_owner() {
+    let lost = vec![(DropReason::Moved, 20)];
+    for (is_here, seconds, is_stopping, expected) in [
+        (true, 5, false, lost),
+        (true, 4, false, vec![]),
+        (true, 5, true, vec![]),
+        (false, 5, false, vec![]),
+    ] {
+        let mut rig = Rig::new();
+        let process = rig.start(0, 5);
+        rig.push("MESSAGE_CREATE", GUILDS[0], 30);
+        rig.acknowledge(&process, 30, 0);
+        rig.backlog.kept.named = at(20);
+        rig.wait(seconds);
+
+        rig.backlog.follow_entry_nodes(|_| is_here, rig.now);
+        if is_stopping {
+            rig.backlog.stop();
+            rig.backlog.follow_entry_nodes(|_| is_here, rig.now);
+        }
+
+        assert_eq!(rig.backlog.checkpoint(), Sequence(if expected.is_empty() { 20 } else { 0 }));
+        let next = Rig::after(20, rig.backlog.note(Sequence(20)).as_ref());
+        assert_eq!(next.dropped(), expected, "{is_here}, {seconds} s, {is_stopping}");
+    }
+}
+
+#[test]
 fn events_that_were_written_to_a_process_that_lost_its_place_count_as_lost_in_a_move() {
     let mut rig = Rig::new();
     let process = rig.start(0, 5);
