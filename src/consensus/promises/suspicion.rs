@@ -12,6 +12,10 @@ use apolo_base::model::NodeId;
 /// holds it up for one.
 const LAG_LEASES_MAX: u32 = 2;
 
+/// How many leases an election may take, even on slow disks. After a longer silence the quorum was gone, and the previous
+/// leader needs as long to connect again as any other node.
+const ELECTION_LEASES_MAX: u32 = 5;
+
 /// What is due for one life of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
@@ -97,7 +101,9 @@ impl Suspicion {
         // Silence that no quorum has watched counts anew: this node may have been the one that was away.
         let grace_ends = *self.grace_ends.get_or_insert(match own.silence {
             silence if silence < timing.ttl * 3 / 4 => now,
-            _ if self.is_predecessor => now + timing.dead_leader,
+            silence if self.is_predecessor && silence < timing.ttl * ELECTION_LEASES_MAX => {
+                now + timing.dead_leader
+            }
             _ => now + timing.ttl,
         });
         if now < grace_ends {

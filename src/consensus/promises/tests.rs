@@ -181,6 +181,17 @@ fn silence_counts_anew_when_a_quorum_returns() {
 }
 
 #[test]
+fn the_previous_leader_is_lost_sooner_than_others_only_if_the_election_has_followed_its_silence() {
+    for (silence, grace) in [(2_000, 600), (9_999, 600), (10_000, 2_000), (70_000, 2_000)] {
+        let it = &mut Suspicion::default();
+        it.is_predecessor = true;
+        let mut after = |span| verdict(it, 100_000 + span, &[silent(silence + span); 2]);
+
+        assert_eq!([0, grace - 1, grace].map(&mut after), [None, None, Some(Verdict::Silent)]);
+    }
+}
+
+#[test]
 fn the_loss_of_a_node_that_renews_but_lags_begins_after_two_leases() {
     let lagging =
         |lag| verdict(&mut Suspicion::default(), 0, &[Hearing { lag: ms(lag), ..silent(0) }; 2]);
