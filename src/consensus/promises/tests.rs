@@ -185,9 +185,9 @@ fn the_previous_leader_is_lost_sooner_than_others_only_if_the_election_has_follo
     for (silence, grace) in [(2_000, 600), (9_999, 600), (10_000, 2_000), (70_000, 2_000)] {
         let it = &mut Suspicion::default();
         it.is_predecessor = true;
-        let mut after = |span| verdict(it, 100_000 + span, &[silent(silence + span); 2]);
+        let after = |span: u64| verdict(it, 100_000 + span, &[silent(silence + span); 2]);
 
-        assert_eq!([0, grace - 1, grace].map(&mut after), [None, None, Some(Verdict::Silent)]);
+        assert_eq!([0, grace - 1, grace].map(after), [None, None, Some(Verdict::Silent)]);
     }
 }
 
