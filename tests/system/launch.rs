@@ -475,5 +475,5 @@ async fn dev_waits_for_a_slow_build_that_lacks_the_scripts() {
 
     until("the advice", async || dev.said().contains("still building")).await;
     dev.pid("pid", 0).await;
-    assert!(!dev.said().contains("Discord itself"));
+    assert!(!dev.said().contains("goes past apolo"));
 }
