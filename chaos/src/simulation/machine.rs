@@ -11,7 +11,7 @@ use std::{
 };
 
 use apolo::{
-    BootEpoch, NodeError, ShardTotal, Token,
+    BootEpoch, GuildId, NodeError, ShardTotal, Token,
     api::ChangeRequest,
     config::{self, Config, Sources},
     lease::{Clock, OwnLease, Timing},
@@ -25,8 +25,8 @@ use futures_util::FutureExt as _;
 use tokio::{runtime::Handle, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::checks::{Condition, check, service::watch_status};
-use super::discord::{API, TOKEN};
+use super::checks::{Condition, check, kills::Kill, service::watch_status};
+use super::discord::{API, TOKEN, shard_of};
 use super::disk::Disk;
 use super::load::{self, process::MachineLauncher};
 use super::plan::{BotKind, Leases};
@@ -140,7 +140,10 @@ impl Machine {
     /// Ends the process as a power failure would, but the copies of guilds stay as far as they were written.
     pub(crate) fn kill(&mut self) {
         // The check of the events adds up the counts of all nodes, although a killed node takes its own with it.
-        self.world.node(self.number).inspect(|node| node.probe.publish_dropped());
+        if let Some(node) = self.world.node(self.number) {
+            node.probe.publish_dropped();
+            self.note_kill(&node);
+        }
         // A crash runs no destructors.
         mem::forget(self.take_process());
         self.disk.lock().crash();
@@ -229,6 +232,28 @@ impl Machine {
         if let Some(process) = &self.process {
             process.bot.handle().spawn(task);
         }
+    }
+
+    fn note_kill(&self, node: &StartedNode) {
+        let state = Arc::clone(&node.probe.raft.states().borrow());
+        let owns = |guild: &GuildId| {
+            let shards = state.shards();
+            let shard = shards.get(&shard_of(*guild, shards.len().max(1)));
+            shard.is_some_and(|it| it.is_owned_by(node.probe.raft.id()))
+        };
+        let mut hung = self.world.living();
+        // A hung process does not notice that its connection ends.
+        hung.retain(|it| {
+            it.is_hung() && it.connected_to.lock().take_if(|at| *at == self.number).is_some()
+        });
+        let discord = self.world.discord.lock();
+        let guilds = || discord.guilds.keys().copied();
+        self.world.events.lock().kills.push(Kill {
+            machine: self.number,
+            at: now(),
+            owned: guilds().filter(owns).collect(),
+            unread: guilds().filter(|guild| hung.iter().any(|it| it.has(*guild))).collect(),
+        });
     }
 
     /// Ends the process's connections, as its kernel would.

@@ -17,6 +17,7 @@ use apolo::{
 use super::checks::{
     Condition, check,
     events::{self, DropCounter, Reader},
+    kills::is_uncountable,
     service::{AFTER_TROUBLE, Service},
     states::{States, session_of},
 };
@@ -309,7 +310,7 @@ impl Run {
     }
 
     /// Every shard must have a session. The events of a session that Discord has ended may be lost.
-    fn event_problem(&self) -> Option<String> {
+    pub(crate) fn event_problem(&self) -> Option<String> {
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
         let (mut missing, mut omitted) = (Vec::new(), 0);
         for (id, shard) in self.states.newest.shards() {
@@ -326,6 +327,15 @@ impl Run {
                 events::omitted()
             ));
         }
+        missing.retain(|event| {
+            let nth = *event as usize - 1;
+            ledger.was_delivered(*event)
+                || !is_uncountable(
+                    &ledger.kills,
+                    discord.happened_in[nth],
+                    discord.happened_at[nth],
+                )
+        });
         let dropped = events::dropped();
         (missing.len() as u64 > dropped)
             .then(|| format!("the events {missing:?} are missing, and {dropped} are counted"))

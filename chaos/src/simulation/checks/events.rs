@@ -13,7 +13,7 @@ use apolo::GuildId;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use serde_json::Value;
 
-use super::{Condition, check};
+use super::{Condition, check, kills::Kill};
 use crate::simulation::discord::GuildRoles;
 use crate::simulation::record;
 use crate::simulation::system::now;
@@ -49,6 +49,8 @@ pub(crate) struct EventLedger {
     /// When the last handler has finished.
     pub(crate) worked_at: Duration,
     pub(crate) caches: BTreeMap<Reader, GuildRoles>,
+    /// The oldest first.
+    pub(crate) kills: Vec<Kill>,
 }
 
 impl EventLedger {

@@ -1,6 +1,7 @@
 //! The conditions that must hold in every run. Those about keys, jobs, messages and members are checked beside their load.
 
 pub(crate) mod events;
+pub(crate) mod kills;
 pub(crate) mod owners;
 pub(crate) mod service;
 pub(crate) mod states;

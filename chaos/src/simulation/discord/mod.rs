@@ -101,6 +101,8 @@ pub(crate) struct Discord {
     pub(crate) events: u64,
     /// The time of each event. Its number is its position plus one.
     pub(crate) happened_at: Vec<Duration>,
+    /// The guild of each event, in the same order.
+    pub(crate) happened_in: Vec<GuildId>,
     next_event_at: Duration,
     /// A session in whose guilds nothing happens, and until when.
     quiet: Option<(usize, Duration)>,
@@ -259,6 +261,7 @@ impl Discord {
             expires_sessions: plan.trouble == Some(Trouble::NoQuorum),
             lost_sessions: 0,
             happened_at: Vec::new(),
+            happened_in: Vec::new(),
             identified_at: BTreeMap::new(),
             events: 0,
             next_event_at: Duration::ZERO,
@@ -336,6 +339,7 @@ impl Discord {
     pub(crate) fn cause(&mut self, guild: GuildId, is_role: bool) -> u64 {
         self.events += 1;
         self.happened_at.push(now());
+        self.happened_in.push(guild);
         let (event, id) = (self.events, guild.0);
         let (name, data) = if is_role {
             self.guilds.entry(guild).or_default().insert(event);

@@ -86,6 +86,7 @@ impl Library {
             {
                 let shard = process.shard;
                 record::trace(&format!("process {id} of {shard:?} connects to node{machine}"));
+                *process.connected_to.lock() = Some(machine);
                 // What the node has written before its end can still be read.
                 let reset = async {
                     node.ended.cancelled().await;
@@ -96,6 +97,7 @@ impl Library {
                     () = reset => {}
                     () = process.cut.notified() => {}
                 }
+                *process.connected_to.lock() = None;
                 library.note("closed");
             }
             sleep(millis(200, 2_000)).await;
@@ -198,7 +200,7 @@ impl Library {
     }
 
     fn handle(&mut self, guild: GuildId, number: u64) {
-        let Process { world, id, shard, got, .. } = self.process;
+        let Process { world, id, got, .. } = self.process;
         world.events.lock().deliver(number, Reader::Process(*id));
         let is_heard = !self.habits.ignores || self.prepared_in().is_zero();
         self.later(is_heard.then_some(self.habits.handler), move || {
@@ -208,8 +210,7 @@ impl Library {
         got.lock().events.push(number);
         self.process.save_file();
         let before = self.last_events.insert(guild, number);
-        let is_own = (guild.0 >> 22) % shard[1] == shard[0];
-        check(Condition::GuildOrder, is_own && before < Some(number), || {
+        check(Condition::GuildOrder, self.process.has(guild) && before < Some(number), || {
             format!("process {id} gets event {number} of guild {guild} after {before:?}")
         });
     }

@@ -4,6 +4,7 @@ use std::{
     io, mem, os::unix::process::ExitStatusExt as _, pin::pin, process::ExitStatus, time::Duration,
 };
 
+use apolo::GuildId;
 use apolo::supervisor::{
     LaunchedProcess, Launcher, ProcessStart, ProcessUsage, ReportReader, Signal,
 };
@@ -68,6 +69,8 @@ pub(crate) struct Process {
     pub(crate) host: Option<(usize, u64)>,
     /// The machine that it connects to. `None` stands for any.
     pub(crate) entry: Shared<Option<usize>>,
+    /// The machine at which it has a connection.
+    pub(crate) connected_to: Shared<Option<usize>>,
     pub(super) habits: Shared<Habits>,
     pub(crate) got: Shared<Received>,
     pub(crate) second_got: Shared<Received>,
@@ -105,6 +108,7 @@ impl Process {
             shard,
             host,
             entry,
+            connected_to: Shared::default(),
             habits,
             got,
             second_got: Shared::default(),
@@ -135,6 +139,14 @@ impl Process {
 
     pub(crate) fn is_alive(&self) -> bool {
         self.exit.borrow().is_none()
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        *self.blocked_until.borrow() == Duration::MAX
+    }
+
+    pub(crate) const fn has(&self, guild: GuildId) -> bool {
+        (guild.0 >> 22) % self.shard[1] == self.shard[0]
     }
 
     /// How often it has got a payload with this name.

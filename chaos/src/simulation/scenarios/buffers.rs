@@ -24,6 +24,18 @@ impl Run {
         };
         (0..count).map(write).collect()
     }
+
+    /// Lets a process hang with more messages than the checkpoint waits for. `entry` gets the owner of their shard.
+    fn hang_behind_messages(&mut self, entry: fn(usize) -> usize) -> (&'static Process, Vec<u64>) {
+        self.set_events_per_second(0.0);
+        let hung = self.connect(entry(self.owner_of(WRITTEN)), [0, 1]);
+        self.pass(seconds(3));
+        hung.hang();
+        let events = self.chat(200, 25);
+        self.pass(seconds(4));
+        self.allow_repeats();
+        (hung, events)
+    }
 }
 
 /// The bot is away while so many messages are written, and its node restarts after a heartbeat.
@@ -37,18 +49,12 @@ fn restart_with_a_backlog(stage: &mut Stage, count: usize) -> (&mut Run, Vec<u64
     (run, events)
 }
 
-/// A process hangs with more messages than the checkpoint waits for. Its entry node owns their shard, and is taken away.
+/// The entry node of a hung process owns the shard of its messages, and is taken away.
 fn lose_a_hung_process(stage: &mut Stage, take_away: fn(&mut Run, usize)) {
     let run = stage.with_small_buffers(41).nodes(3, "");
-    run.set_events_per_second(0.0);
     let owner = run.owner_of(WRITTEN);
-    let hung = run.connect(owner, [0, 1]);
-    run.pass(seconds(3));
-    hung.hang();
-    let events = run.chat(200, 25);
-    run.pass(seconds(4));
+    let (hung, events) = run.hang_behind_messages(|owner| owner);
 
-    run.allow_repeats();
     take_away(run, owner);
     run.pass(seconds(10));
     hung.kill();
@@ -90,6 +96,23 @@ scenarios!(
 
     fn the_messages_of_a_hung_process_are_counted_once_if_its_node_is_drained(stage: &mut Stage) {
         lose_a_hung_process(stage, |run, owner| run.suffer([Drained(owner)]));
+    }
+
+    fn a_hung_process_misses_messages_without_a_count_if_its_entry_node_and_their_owner_die(
+        stage: &mut Stage,
+    ) {
+        let run = stage.with_small_buffers(41).nodes(3, "");
+        let (hung, _) = run.hang_behind_messages(|owner| (owner + 1) % 3);
+
+        (0..3).for_each(|machine| run.kill(machine));
+        hung.kill();
+        run.is_whole();
+        run.connect(0, [0, 1]);
+        run.pass(seconds(15));
+
+        assert!(run.unhandled().len() as u64 > dropped());
+        assert_eq!(run.event_problem(), None);
+        run.has_right_guilds();
     }
 
     fn without_a_quorum_heartbeats_pass_the_checkpoint_and_keep_the_session(stage: &mut Stage) {
