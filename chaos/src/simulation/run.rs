@@ -356,7 +356,7 @@ impl Run {
         };
         let serving = self.serving();
         discord.guilds.iter().find_map(|(guild, roles)| {
-            let process = serving.iter().find(|it| (guild.0 >> 22) % it.shard[1] == it.shard[0]);
+            let process = serving.iter().find(|it| it.has(*guild));
             let reader = process.map(|it| Reader::Process(it.id)).or_else(|| owner(*guild));
             let known = reader.and_then(|reader| ledger.caches.get(&reader)?.get(guild));
             // A cache may lack the roles that a replay has left out.

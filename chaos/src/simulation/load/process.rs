@@ -17,6 +17,7 @@ use tokio::{
 use super::held_file::HeldFile;
 use super::library::{Library, Received};
 use super::second_client::SecondClient;
+use crate::simulation::discord::shard_of;
 use crate::simulation::plan::millis;
 use crate::simulation::record;
 use crate::simulation::system::now;
@@ -146,7 +147,7 @@ impl Process {
     }
 
     pub(crate) const fn has(&self, guild: GuildId) -> bool {
-        (guild.0 >> 22) % self.shard[1] == self.shard[0]
+        shard_of(guild, self.shard[1] as usize).0 as u64 == self.shard[0]
     }
 
     /// How often it has got a payload with this name.

@@ -88,8 +88,7 @@ fn dispatch(process: &Process, name: &str, data: &Value, last_events: &mut BTree
     record::count(SECOND_CLIENTS);
     second_got.lock().events.push(number);
     let before = last_events.insert(guild, number);
-    let is_own = (guild.0 >> 22) % process.shard[1] == process.shard[0];
-    check(Condition::GuildOrder, is_own && before < Some(number), || {
+    check(Condition::GuildOrder, process.has(guild) && before < Some(number), || {
         format!(
             "the second client of process {id} gets event {number} of guild {guild} after {before:?}"
         )
