@@ -28,11 +28,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 22
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: Build on Debian 12, so that the binary runs with older C libraries than the runner's
@@ -68,7 +68,7 @@ jobs:
             sh -ec 'npm install --no-save /dist/apolo-gateway-*.tgz; node_modules/.bin/apolo --version'
           docker run --rm --volume "$PWD/dist:/dist:ro" python:3.12-alpine \
             sh -ec 'pip install /dist/apolo_gateway-*.whl; apolo dev --for 10s'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ matrix.platform }}
           path: dist
@@ -82,7 +82,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # cargo can't fetch from a shallow clone.
           fetch-depth: 0
@@ -105,7 +105,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: docker build --build-arg APOLO_COMMIT="$GITHUB_SHA" --tag apolo:dev .
       - run: deploy/image/test apolo:dev
       - name: Save it under its version
@@ -113,7 +113,7 @@ jobs:
           version=$(docker run --rm apolo:dev --version | cut -d' ' -f2)
           docker tag apolo:dev "apolo:$version"
           docker save --output "apolo-$version-image-${{ matrix.platform }}.tar" "apolo:$version"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.platform }}
           path: apolo-*.tar
