@@ -4,7 +4,8 @@ const { version, optionalDependencies } = require("./package.json");
 
 const hasMusl = process.platform === "linux" && !process.report.getReport().header.glibcVersionRuntime;
 const platform = `${process.platform}-${process.arch}${hasMusl ? "-musl" : ""}`;
-const name = `@apolo-gateway/${platform}`;
+// The scope is chosen when the packages are published.
+const name = Object.keys(optionalDependencies).find((it) => it.endsWith(`/${platform}`));
 
 function fail(why) {
   writeSync(2, `apolo: ${why}\n`);
@@ -19,7 +20,7 @@ function installedVersion() {
   }
 }
 
-if (!(name in optionalDependencies)) fail(`there is no binary for ${platform}; build one with cargo`);
+if (name === undefined) fail(`there is no binary for ${platform}; build one with cargo`);
 const installed = installedVersion();
 if (installed === null) {
   fail(
