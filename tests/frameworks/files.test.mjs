@@ -2,12 +2,13 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
+import { copyScripts } from './scripts.mjs';
 
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
 const WAIT_MS_MAX = 60_000;
@@ -71,7 +72,7 @@ describe("a bot's process", { concurrency: 2 }, () => {
 /** Starts a process as if it had connected. `link.json` leads to `coins.json`. */
 function start(test, [program, ...args], reserved) {
   const cwd = realpathSync(mkdtempSync(join(tmpdir(), 'apolo-files-')));
-  for (const name of ['preload.cjs', 'sitecustomize.py']) cpSync(here(`../../src/app/cli/launch/${name}`), join(cwd, name));
+  copyScripts(cwd);
   mkdirSync(join(cwd, 'reports'));
   writeFileSync(join(cwd, 'reports/writes'), '');
   writeFileSync(join(cwd, 'coins.json'), '95');

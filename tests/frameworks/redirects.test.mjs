@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { copyScripts } from './scripts.mjs';
 
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
 const python = here('.venv/bin/python');
@@ -112,9 +113,7 @@ async function arrange(test) {
   const [node, other] = [await listen(test), await listen(test)];
   const folder = mkdtempSync(join(tmpdir(), 'apolo-redirects-'));
   test.after(() => rmSync(folder, { recursive: true }));
-  for (const name of ['preload.cjs', 'sitecustomize.py']) {
-    cpSync(here(`../../src/app/cli/launch/${name}`), join(folder, name));
-  }
+  copyScripts(folder);
   const env = {
     APOLO_GATEWAY_URL: `http://${node.host}`,
     NODE_OPTIONS: `--require "${join(folder, 'preload.cjs')}"`,

@@ -11,6 +11,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { constants, deflateRawSync } from 'node:zlib';
 import { WebSocketServer } from 'ws';
+import { copyScripts } from './scripts.mjs';
 import { TOKEN } from './stage.mjs';
 
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
@@ -187,7 +188,7 @@ describe("a bot's process", { concurrency: 3 }, () => {
 async function start(test, [program, ...args], habits = {}, asks = (url) => url.includes('apolo_starting=1')) {
   const [port, cwd] = [nextPort++, mkdtempSync(join(tmpdir(), 'apolo-reports-'))];
   const sockets = await listen(test, port, asks);
-  for (const name of ['preload.cjs', 'sitecustomize.py']) cpSync(here(`../../src/app/cli/launch/${name}`), join(cwd, name));
+  copyScripts(cwd);
   for (const name of ['answers.mjs', 'answers.py', 'package.json']) cpSync(here(`../libraries/${name}`), join(cwd, name));
   symlinkSync(here('../libraries/node_modules'), join(cwd, 'node_modules'));
   for (const [name, text] of Object.entries(habits)) writeFileSync(join(cwd, name), text);

@@ -6,8 +6,9 @@
 //!  apolo run, dev ─▶ supervise ──┘                 └─ sitecustomize.py, by PYTHONPATH
 //! ```
 //!
-//! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `scripts.rs` installs
-//! them. `silence.rs` says why a bot has not connected, and `bypass.rs` keeps a bot under `apolo dev` from Discord.
+//! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `parts.rs` joins them
+//! from the folders `preload` and `sitecustomize`, which have a file for each job, and `scripts.rs` installs them.
+//! `silence.rs` says why a bot has not connected, and `bypass.rs` keeps a bot under `apolo dev` from Discord.
 //! `failover.rs` stands between a bot and several nodes, and `alive.rs` tells a probe whether it hangs.
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
@@ -24,6 +25,7 @@ pub(super) mod exec;
 mod failover;
 pub(super) mod init;
 mod inspect;
+mod parts;
 mod scripts;
 mod silence;
 mod supervise;

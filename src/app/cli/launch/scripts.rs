@@ -21,14 +21,12 @@ use rustix::process::geteuid;
 use tempfile::NamedTempFile;
 use uuid::Uuid;
 
+use super::parts;
 use apolo_base::config::Environment;
 use apolo_base::log::warn;
 
-/// The scripts that redirect a process, with their file names.
-const SCRIPTS: [(&str, &str); 2] = [
-    ("preload.cjs", include_str!("preload.cjs")),
-    ("sitecustomize.py", include_str!("sitecustomize.py")),
-];
+/// The script for Node.js, Bun and Deno.
+const PRELOAD: &str = "preload.cjs";
 
 /// Python runs this file of a virtual environment at each start. It does nothing unless apolo has started the process.
 const PATH_FILE: &str = "# Written by apolo, for start scripts that replace PYTHONPATH. It has no effect without apolo.
@@ -83,7 +81,7 @@ impl Scripts {
 
     /// The variables that load the scripts, ahead of the user's own. Deno reads `NODE_OPTIONS` too.
     pub(super) fn variables(&self, own: &Environment) -> Vec<(&'static str, OsString)> {
-        let preload = self.folder.join(SCRIPTS[0].0).to_string_lossy().replace('\\', r"\\");
+        let preload = self.folder.join(PRELOAD).to_string_lossy().replace('\\', r"\\");
         let require = format!("--require \"{}\"", preload.replace('"', "\\\""));
         vec![
             before_own(own, "NODE_OPTIONS", &require, " "),
@@ -138,7 +136,10 @@ pub(super) fn hook_virtual_environments(folder: &Path, own: &Environment) {
 
 /// The scripts, and a shim for each runtime that is installed. Start scripts may ask which ones are.
 fn files(own: &Environment) -> BTreeMap<PathBuf, String> {
-    let mut files = BTreeMap::from(SCRIPTS.map(|(name, text)| (name.into(), text.to_owned())));
+    let mut files = BTreeMap::from([
+        (PRELOAD.into(), parts::preload()),
+        ("sitecustomize.py".into(), parts::sitecustomize()),
+    ]);
     let folders = own.raw("PATH").into_iter().flat_map(split_paths);
     let programs = folders.flat_map(fs::canonicalize).flat_map(|it| entries(&it));
     for program in programs.filter(|it| is_runtime(it.as_os_str()) && it.is_file()) {

@@ -1,0 +1,31 @@
+// apolo has Node.js, Bun and Deno load `preload.cjs` before the bot, in every process and worker thread. `parts.rs` joins
+// it from the files in this folder, because Deno may have no permission to read a second one.
+//
+// A part may require only those before it in the list of `parts.rs`. Its exports are constants and functions.
+'use strict';
+
+const { markFirstProcess, passOnToChildren } = require('./children.cjs');
+const { connections } = require('./connections.cjs');
+const { adaptEmitters } = require('./emitters.cjs');
+const { isNodeJs, node } = require('./environment.cjs');
+const { adaptEris } = require('./eris.cjs');
+const { announceExit } = require('./exits.cjs');
+const { followFiles } = require('./files.cjs');
+const { followPorts } = require('./ports.cjs');
+const { redirectGlobals, redirectHttp } = require('./redirect.cjs');
+const { report } = require('./reports.cjs');
+const { followClientThread } = require('./threads.cjs');
+
+if (node) {
+  followPorts();
+  if (isNodeJs) followFiles();
+  markFirstProcess();
+  redirectHttp();
+  if (globalThis.Bun || globalThis.Deno) redirectGlobals();
+  else followClientThread();
+  adaptEmitters();
+  adaptEris();
+  announceExit(connections);
+  passOnToChildren();
+  report(`loaded/${process.pid}`);
+}
