@@ -19,7 +19,7 @@ use url::{Url, form_urlencoded::byte_serialize};
 use apolo_base::config::{ClientFlags, Config, Origin};
 use apolo_base::model::Token;
 use apolo_ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
-use apolo_ports::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
+use apolo_ports::http::{FORGOTTEN, NO_SUCH_PATH, SOCKET_FILE, SocketPath};
 use apolo_ports::timeline::TimelineEntry;
 
 use super::{
@@ -347,7 +347,8 @@ impl ApiClient {
     }
 
     fn refused(&self, status: StatusCode, body: &[u8]) -> CommandFailure {
-        let failure = match serde_json::from_slice::<ApiProblem>(body) {
+        let problem = serde_json::from_slice::<ApiProblem>(body);
+        let failure = match &problem {
             Ok(problem) => {
                 CommandFailure::failed(format!("{} refused: {}", self.whom, problem.error))
             }
@@ -356,7 +357,9 @@ impl ApiClient {
                 self.whom
             )),
         };
-        if status == StatusCode::NOT_FOUND && failure.message().contains("no such path") {
+        if status == StatusCode::NOT_FOUND
+            && problem.is_ok_and(|it| it.error.starts_with(NO_SUCH_PATH))
+        {
             return failure.help("The node's version of apolo is older than this command. Update it, or ask another node.");
         }
         failure.with_again(match status {

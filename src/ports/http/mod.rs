@@ -38,6 +38,7 @@ mod tests;
 mod tokens;
 
 pub use bind::{BindError, Port, bind, bind_free};
+pub use routes::NO_SUCH_PATH;
 pub use server::{HttpOptions, HttpServer};
 pub use socket::{SOCKET_FILE, SocketPath};
 pub use streams::FORGOTTEN;

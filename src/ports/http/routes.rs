@@ -37,6 +37,9 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 /// The time limit of a request. It ends requests whose body arrives too slowly, and changes that wait for a quorum.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// How the error for an unknown path begins in every version. A command recognises an older node by it.
+pub const NO_SUCH_PATH: &str = "no such path";
+
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The body of `/startup`.
@@ -97,7 +100,9 @@ pub(super) fn router(
         .merge(backup::routes())
         .merge(status::routes())
         .merge(streams::routes())
-        .fallback(|| async { problem(StatusCode::NOT_FOUND, "no such path; `/` lists all paths") })
+        .fallback(|| async {
+            problem(StatusCode::NOT_FOUND, &format!("{NO_SUCH_PATH}; `/` lists all paths"))
+        })
         .method_not_allowed_fallback(|| async {
             problem(StatusCode::METHOD_NOT_ALLOWED, "this path does not support the method")
         })
