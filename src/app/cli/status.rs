@@ -7,7 +7,7 @@ use console::{Style, Term};
 use apolo_base::config::ClientFlags;
 use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
 use apolo_ports::api::{
-    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, causes, readiness,
+    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, causes, readiness,
 };
 
 use super::{
@@ -284,7 +284,7 @@ fn problems(readiness: &Readiness, causes: &[Cause], verbose: bool) -> String {
     let failing = readiness.conditions.iter().filter(|it| !it.holds);
     let failing = failing.map(|it| format!("  NO  {:<9} {}\n", it.name, escaped(&it.detail)));
     let warnings = causes.iter().filter(|it| it.is_warning).flat_map(|it| {
-        let is_past = it.kind == "copyFailed" && it.level == HealthStatus::Healthy;
+        let is_past = it.kind() == TroubleKind::CopyFailed && it.level == HealthStatus::Healthy;
         lines_of(if is_past { "note" } else { "warning" }, it)
     });
     let is_left = |note: &&String| verbose && !causes.iter().any(|it| note.starts_with(&it.text));

@@ -70,7 +70,7 @@ impl CopyHost {
         loop {
             let (own, state) = (findings.borrow_and_update().clone(), states.borrow().clone());
             let name = state.nodes().get(&me).map_or("this machine", |it| it.name.as_str());
-            let mut risks = admin::findings::risks(&own, name);
+            let mut risks = admin::findings::risks(&own, name, admin::findings::FileNames::Shown);
             if own.keeps_copies && (Format::COPIES..Format::HOST_FINDINGS).contains(&state.format())
             {
                 risks.push("--bot-moves never has no effect until the cluster has data format 11; `apolo status` says what is missing".to_owned());

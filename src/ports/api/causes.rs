@@ -4,46 +4,11 @@ use std::cmp::Reverse;
 
 use serde::Serialize;
 
-use super::{ReadinessCondition, ShardPhase, StatusView, Trouble, notes::warnings, readiness};
+use super::{
+    Diagnosis, ReadinessCondition, ShardPhase, StatusView, Trouble, TroubleKind,
+    consumer_wait::ConsumerWait, notes::warnings, readiness,
+};
 use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
-
-/// The kind of the trouble of a bot that crashes at each start. Its text ends with `; ` and the number of crashes.
-pub const BOT_CRASHES: &str = "botCrashes";
-
-/// The kinds that follow whenever the bot gets no events.
-const UNSERVED: &str = "botAwaited shardsUnstarted unconnected behind loading commands";
-
-/// The kinds that follow whenever shards can't connect.
-const NO_SHARDS: &str = "shards shardsDown shardsUnstarted flapping";
-
-/// Each kind of cause with the kinds that follow from it, the most urgent first. No kind may follow from itself, not
-/// even through others.
-const EFFECTS: &[(&str, &[&str])] = &[
-    ("member", &["lease leader consumers", NO_SHARDS]),
-    (
-        "noQuorum",
-        &["lease leader lost silent linkDown restAlone format noBot", NO_SHARDS, UNSERVED],
-    ),
-    ("halt", &[NO_SHARDS, UNSERVED]),
-    (BOT_CRASHES, &["noBot copyEnded copyFailed deployFailed", UNSERVED]),
-    ("noGateway", &["noApi", NO_SHARDS, UNSERVED]),
-    ("diskFull", &["disk store diskStalled guildsSuspended"]),
-    ("diskStalled", &["store"]),
-    ("noCommits", &["leader restAlone"]),
-    ("noLeader", &["lease leader restAlone"]),
-    ("lease", &["leader shardsDown"]),
-    ("botStopped", &[UNSERVED]),
-    ("noBot", &["copyEnded", UNSERVED]),
-    ("copyEnded", &[UNSERVED]),
-    ("botSilent", &["behind commands"]),
-    ("lost", &["linkDown"]),
-    ("silent", &["linkDown"]),
-    ("shards", &["shardsDown"]),
-    ("consumers", &["shardsUnstarted"]),
-];
-
-/// The kinds whose sentence can name several nodes.
-const SHARED: [&str; 4] = ["noGateway", "noApi", "copyFailed", "diskFull"];
 
 /// A trouble that follows from no other.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
@@ -69,28 +34,26 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
     let (warnings, failing) = (warnings(view), readiness(view).conditions);
     let failing = failing.into_iter().filter(|it| !it.holds).map(|it| of_condition(it, view));
     let all: Vec<_> = warnings.iter().cloned().chain(failing).chain(of_shards(view)).collect();
-    let mut roots: Vec<_> = all.iter().filter(|it| !it.follows_from(&all)).collect();
-    let urgency = |it: &Trouble| EFFECTS.iter().take_while(|(kind, _)| *kind != it.kind).count();
-    roots.sort_by_key(|it| (Reverse(it.level as u8), urgency(it)));
+    let mut roots: Vec<_> = all.iter().filter(|it| !it.follows_from(&all, &view.paths)).collect();
+    roots.sort_by_key(|it| (Reverse(it.level as u8), it.kind().urgency()));
     let copies = view.gateway.as_ref().and_then(|it| it.copies.as_ref());
     let mut error = copies.and_then(|it| it.last_error.clone());
     let mut causes = Vec::new();
     while let Some(&first) = roots.first() {
         let alike = roots.extract_if(.., |it| *it == first || it.is_like(first));
         let nodes = list_names(alike.filter_map(|it| it.node.as_deref()));
-        let mut text = first.text_for(&nodes);
-        let mut step = first.step();
-        if let Some((what, count)) =
-            first.text.rsplit_once("; ").filter(|_| first.kind == BOT_CRASHES)
-        {
-            let events = view.gateway.as_ref().map_or(0, |it| it.backlog.events);
-            let waiting =
-                if events > 1 { format!(" {events} events wait.") } else { String::new() };
-            (text, step) = (what.to_owned(), step.map(|it| format!("{count}.{waiting} {it}")));
+        let mut cause = Cause {
+            kind: first.kind.clone(),
+            level: first.level,
+            text: first.text_for(&nodes),
+            error: error.take_if(|_| first.kind().rules().shows_error),
+            step: first.step(),
+            is_warning: warnings.contains(first),
+        };
+        if first.kind() == TroubleKind::BotCrashes {
+            cause.count_crashes(view);
         }
-        let is_crash = [BOT_CRASHES, "noBot", "copyEnded", "botShardEnded"].contains(&&*first.kind);
-        let (kind, level, error) = (first.kind.clone(), first.level, error.take_if(|_| is_crash));
-        causes.push(Cause { kind, level, text, error, step, is_warning: warnings.contains(first) });
+        causes.push(cause);
     }
     let worst = all.iter().map(|it| it.level).max_by_key(|it| *it as u8);
     if let Some((first, worst)) = causes.first_mut().zip(worst) {
@@ -108,41 +71,29 @@ pub fn list_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
+impl Cause {
+    /// The kind of its trouble.
+    #[must_use]
+    pub fn kind(&self) -> TroubleKind {
+        TroubleKind::named(&self.kind)
+    }
+
+    /// Moves the figures of a crash loop from the text to the step, so that the bot's error stands between them.
+    fn count_crashes(&mut self, view: &StatusView) -> Option<()> {
+        let gateway = view.gateway.as_ref()?;
+        let (crashes, events) =
+            (gateway.copies.as_ref()?.crash_loop.as_ref()?, gateway.backlog.events);
+        let waiting = if events > 1 { format!(" {events} events wait.") } else { String::new() };
+        self.text = crashes.summary();
+        self.step = Some(format!("{}.{waiting} {}", crashes.rate(), self.step.as_ref()?));
+        Some(())
+    }
+}
+
 impl Trouble {
-    /// Whether one of these explains it. The trouble of one node explains none of another.
-    #[must_use]
-    pub fn follows_from(&self, others: &[Self]) -> bool {
-        others.iter().any(|cause| {
-            let effects = EFFECTS.iter().filter(|it| it.0 == cause.kind).flat_map(|it| it.1);
-            effects.flat_map(|it| it.split(' ')).any(|kind| kind == self.kind)
-                && cause.node.as_ref().zip(self.node.as_ref()).is_none_or(|(node, own)| {
-                    node == own || self.text.contains(&format!(" and {node} "))
-                })
-        })
-    }
-
-    /// What to do, unless the text says so.
-    #[must_use]
-    pub fn step(&self) -> Option<String> {
-        let step = match &*self.kind {
-            BOT_CRASHES => "Fix the code, and run `apolo deploy`.",
-            "lost" => {
-                "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`."
-            }
-            "silent" => "Start it, or repair its network.",
-            "botSilent" => "See `apolo logs`. To replace the process now, run `apolo deploy`.",
-            "diskStalled" => "Check that disk, and what else writes to it.",
-            "noLeader" => "Look for a slow disk or link.",
-            "commands" => "See `apolo logs`.",
-            "shards" | "shardsDown" | "shardsUnstarted" => "See `apolo shards`.",
-            _ => return None,
-        };
-        Some(step.replace("NODE", self.node.as_deref().unwrap_or_default()))
-    }
-
     /// Whether only their nodes differ.
     fn is_like(&self, other: &Self) -> bool {
-        SHARED.contains(&&*self.kind) && self.text_for("") == other.text_for("")
+        self.kind().rules().is_shared && self.text_for("") == other.text_for("")
     }
 
     /// The text with these names in place of its node's.
@@ -155,33 +106,36 @@ impl Trouble {
 
 fn of_condition(condition: ReadinessCondition, view: &StatusView) -> Trouble {
     let (ReadinessCondition { name, detail, .. }, node) = (condition, &view.node.name);
-    let (kind, level, text) = match &*name {
-        "halt" => ("halt", Critical, format!("identifies are halted: {detail}")),
-        "lease" => ("lease", Critical, format!("{node} {detail}")),
-        "draining" => ("draining", Healthy, format!("{node} {detail}")),
-        "member" => ("member", Degraded, format!("{node} is {detail}")),
-        "consumers" if detail.starts_with("the bot that") => ("botAwaited", Degraded, detail),
-        other => (other, Degraded, format!("{node}, {other}: {detail}")),
+    let kind = TroubleKind::named(&name);
+    let awaits_own_bot = || matches!(ConsumerWait::of(view), Some(ConsumerWait::OwnBot));
+    let (kind, level, text) = match kind {
+        TroubleKind::Halt => (kind, Critical, format!("identifies are halted: {detail}")),
+        TroubleKind::Lease => (kind, Critical, format!("{node} {detail}")),
+        TroubleKind::Draining => (kind, Healthy, format!("{node} {detail}")),
+        TroubleKind::Member => (kind, Degraded, format!("{node} is {detail}")),
+        TroubleKind::Consumers if awaits_own_bot() => (TroubleKind::BotAwaited, Degraded, detail),
+        _ => (kind, Degraded, format!("{node}, {name}: {detail}")),
     };
-    let node = matches!(kind, "disk" | "store" | "shards").then(|| node.clone());
-    Trouble { kind: kind.to_owned(), node, level, text }
+    let is_own = matches!(kind, TroubleKind::Disk | TroubleKind::Store | TroubleKind::Shards);
+    Trouble::new(kind, is_own.then_some(node), level, text)
 }
 
 fn of_shards(view: &StatusView) -> Option<Trouble> {
     let health = view.health.filter(|it| it.ready_shards < it.total_shards)?;
     let (missing, total) = (health.total_shards - health.ready_shards, health.total_shards);
-    let verb = if missing == 1 { "is" } else { "are" };
-    let text = format!("{missing} of {total} shards {verb} not connected");
     // The shards of a new cluster wait until the bot has named its intents.
     let is_idle = |phase| matches!(phase, ShardPhase::Unassigned | ShardPhase::Elsewhere);
     let is_new = view.shards.iter().all(|it| is_idle(it.phase) && it.session.is_none());
-    Trouble::of(if is_new { "shardsUnstarted" } else { "shardsDown" }, health.status, Some(text))
+    Some(Diagnosis::ShardsDown { missing, total, is_new, level: health.status }.trouble())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{BotShardStatus, CopiesView, sample_gateway, sample_view};
+    use crate::api::{
+        BotShardStatus, CopiesView, CrashLoop, NodeDiagnosis, PathProblem, PathProblemKind,
+        sample_gateway, sample_view,
+    };
     use apolo_base::model::DiskSpace;
 
     fn trouble(kind: &str, node: &str, level: HealthStatus, text: &str) -> Trouble {
@@ -199,17 +153,21 @@ mod tests {
         let mut gateway = sample_gateway(1);
         (gateway.bot_shards[0].status, gateway.backlog.events) = (BotShardStatus::Missing, 80);
         let (hosts, last_error) = (vec!["a".to_owned()], Some("Error: no module".to_owned()));
-        gateway.copies = Some(CopiesView { hosts, last_error, ..CopiesView::default() });
+        let crashes =
+            CrashLoop { nodes: hosts.clone(), crashes: 7, seconds: 22, ..CrashLoop::default() };
+        let crash_loop = Some(crashes.clone());
+        gateway.copies =
+            Some(CopiesView { hosts, last_error, crash_loop, ..CopiesView::default() });
         let troubles = vec![
             trouble("noBot", "", Critical, "no bot"),
             trouble("copyFailed", "a", Degraded, "failed on a again"),
-            trouble(BOT_CRASHES, "", Degraded, "it crashes; 7 crashes in 22 s"),
+            Diagnosis::BotCrashes(&crashes).trouble(),
         ];
 
         let found = causes(&StatusView { troubles, gateway: Some(gateway), ..sample_view(1) });
 
         let [only] = &found[..] else { panic!("{found:?}") };
-        assert_eq!((only.level, &*only.text), (Critical, "it crashes"));
+        assert_eq!((only.level, &*only.text), (Critical, "the bot crashes at each start, on a"));
         assert_eq!(only.error.as_deref(), Some("Error: no module"));
         let step = "7 crashes in 22 s. 80 events wait. Fix the code, and run `apolo deploy`.";
         assert_eq!(only.step.as_deref(), Some(step));
@@ -218,7 +176,7 @@ mod tests {
     #[test]
     fn a_bot_that_crashes_explains_only_shards_that_have_never_started() {
         let mut view = sample_view(1);
-        view.troubles.push(trouble(BOT_CRASHES, "", Degraded, "it crashes; 3 crashes in 1 s"));
+        view.troubles.push(trouble("botCrashes", "", Degraded, "it crashes"));
         view.health.iter_mut().for_each(|it| (it.status, it.ready_shards) = (Critical, 0));
         assert_eq!(causes(&view).len(), 2);
 
@@ -233,18 +191,32 @@ mod tests {
         let of = |node| trouble("noGateway", node, Degraded, &format!("{node} cannot reach it"));
 
         assert_eq!(texts(&["a", "b", "c"].map(of)), ["a, b and c cannot reach it"]);
+        for shared in
+            [NodeDiagnosis::DiskFull, NodeDiagnosis::CopyFailed { why: "", stops_update: true }]
+        {
+            let both = ["a", "b"].map(|node| shared.clone().trouble(node));
+            assert_eq!(texts(&both), [shared.trouble("a and b").text]);
+        }
     }
 
     #[test]
     fn a_lost_node_hides_its_own_links_but_neither_other_links_nor_a_missing_bot() {
-        let troubles = [
-            trouble("linkDown", "a", Degraded, "between a and c is down"),
-            trouble("linkDown", "a", Degraded, "between a and b is down"),
+        let link = |peer: &str| PathProblem {
+            kind: PathProblemKind::LinkDown,
+            node: "a".to_owned(),
+            peer: Some(peer.to_owned()),
+            round_trip_ms: None,
+            others_reach: false,
+        };
+        let troubles = vec![
             trouble("lost", "c", Degraded, "c is lost"),
             trouble("noBot", "", Critical, "no bot"),
         ];
+        let view = StatusView { troubles, ..sample_view(1) }.with_paths(vec![link("c"), link("b")]);
 
-        assert_eq!(texts(&troubles), ["no bot", "c is lost", "between a and b is down"]);
+        let texts: Vec<_> = causes(&view).into_iter().map(|it| it.text).collect();
+
+        assert_eq!(texts, ["no bot", "c is lost", &link("b").to_string()]);
     }
 
     #[test]
@@ -259,12 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn no_kinds_hide_each_other() {
-        let mut left: Vec<_> = EFFECTS.iter().map(|it| trouble(it.0, "", Degraded, "")).collect();
+    fn a_kind_of_a_later_version_is_shown_with_its_name_and_hides_nothing() {
+        let troubles =
+            vec![trouble("meteor", "", Critical, "hit"), trouble("lost", "c", Degraded, "")];
 
-        while !left.is_empty() {
-            let root = left.iter().position(|it| !it.follows_from(&left));
-            left.remove(root.expect("one of them is a cause"));
-        }
+        let found = causes(&StatusView { troubles, ..sample_view(1) });
+
+        let [new, _] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((&*new.kind, new.level, &*new.text), ("meteor", Critical, "hit"));
     }
 }

@@ -3,13 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Readiness, StatusView, Trouble,
+    Diagnosis, Readiness, StatusView, Trouble, list_names,
     ready::{condition, gateway_readiness, of_the_node},
 };
-use apolo_base::model::{
-    CopyUsage,
-    HealthStatus::{Degraded, Healthy},
-};
+use apolo_base::model::CopyUsage;
 
 /// The copies of the bot's command that the nodes run.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -45,6 +42,24 @@ pub struct CopiesView {
     /// The last error in the output of a bot that has crashed. Only for a caller who may read that output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
+    /// The facts of the trouble `botCrashes`, while it lasts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crash_loop: Option<CrashLoop>,
+}
+
+/// A bot that crashes at each start.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct CrashLoop {
+    /// The bot shards that crash. Empty if all do.
+    pub bot_shards: Vec<u32>,
+    /// The names of the nodes on which they have crashed.
+    pub nodes: Vec<String>,
+    /// The number of crashes.
+    pub crashes: u32,
+    /// The time since the first of them, in seconds.
+    pub seconds: u64,
 }
 
 /// A copy of the bot.
@@ -138,17 +153,33 @@ impl CopiesView {
         });
         let failure =
             self.deploy_failure.as_ref().filter(|_| self.rows.iter().any(|it| it.outdated));
-        let failure = failure.map(|why| format!("the last deploy has failed: {why}; a restart or a move would run that code, so fix or restore it, and deploy"));
-        // The crash of one of several bot shards says which one it is, so no other trouble stands for it.
-        let ended = if self.wanted > 1 { "botShardEnded" } else { "copyEnded" };
+        let ended = self.rows.iter().find_map(CopyRow::crash);
+        let is_one_of_several = self.wanted > 1;
         let found = [
-            Trouble::of("note", Healthy, no_host),
-            Trouble::of(ended, Degraded, self.rows.iter().find_map(CopyRow::crash)),
-            Trouble::of("note", Healthy, differing),
-            Trouble::of("deployFailed", Healthy, failure),
+            no_host.map(Diagnosis::Note),
+            ended.map(|sentence| Diagnosis::CopyEnded { sentence, is_one_of_several }),
+            differing.map(Diagnosis::Note),
+            failure.map(|why| Diagnosis::DeployFailed { why }),
         ];
-        let others = self.warnings.iter().map(|it| Trouble::of("note", Healthy, Some(it.clone())));
-        found.into_iter().chain(others).flatten().collect()
+        let others = self.warnings.iter().cloned().map(Diagnosis::Note);
+        found.into_iter().flatten().chain(others).map(Diagnosis::trouble).collect()
+    }
+}
+
+impl CrashLoop {
+    /// What crashes, and where.
+    pub(super) fn summary(&self) -> String {
+        let what = match &self.bot_shards[..] {
+            [] => "the bot crashes".to_owned(),
+            [only] => format!("bot shard {only} crashes"),
+            several => format!("{} bot shards crash", several.len()),
+        };
+        format!("{what} at each start, on {}", list_names(self.nodes.iter().map(String::as_str)))
+    }
+
+    /// How often it has crashed.
+    pub(super) fn rate(&self) -> String {
+        format!("{} crashes in {} s", self.crashes, self.seconds)
     }
 }
 

@@ -10,6 +10,7 @@
 
 mod causes;
 mod commands;
+mod consumer_wait;
 mod copies;
 mod gateway;
 mod held;
@@ -29,9 +30,9 @@ mod tokens;
 mod troubles;
 mod view;
 
-pub use causes::{BOT_CRASHES, Cause, causes, list_names};
+pub use causes::{Cause, causes, list_names};
 pub use commands::{CommandTimes, CommandsView};
-pub use copies::{CopiesView, CopyRow, CopyStatus};
+pub use copies::{CopiesView, CopyRow, CopyStatus, CrashLoop};
 pub(crate) use copies::{copy_readiness, update_readiness};
 pub use gateway::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
@@ -60,7 +61,7 @@ pub use source::{
     BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
 };
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
-pub use troubles::Trouble;
+pub use troubles::{Diagnosis, NodeDiagnosis, Trouble, TroubleKind};
 pub use view::{
     ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, KvUsage, NodeRow, NodeSaid,
     NodeStatus, RaftRole, ShardHistory, ShardPhase, ShardRow, ShardTarget, StatusView, Unhalted,

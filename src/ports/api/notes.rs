@@ -3,10 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    BotShardRow, CopiesView, GatewayView, NodeRow, RestView, StatusView, Trouble,
+    BotShardRow, CopiesView, Diagnosis, GatewayView, NodeRow, RestView, StatusView, Trouble,
     ready::{list, list_numbers},
 };
-use apolo_base::model::HealthStatus::{Degraded, Healthy};
 
 /// If a consumer has had an event for this long, it has forgotten the event, or its handler hangs.
 pub(super) const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(60);
@@ -44,18 +43,18 @@ pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
         .wrong_clocks
         .iter()
         .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
-    let note = |text| Trouble::of("note", Healthy, Some(text));
+    let note = |text| Diagnosis::Note(text).trouble();
     view.troubles
         .iter()
         .cloned()
-        .chain(clocks.filter_map(note))
+        .chain(clocks.map(note))
         .chain(view.gateway.iter().flat_map(of_the_gateway))
         .chain(view.rest.iter().flat_map(RestView::warnings))
-        .chain(over.chain(old).chain(missed).filter_map(note))
-        .chain(Trouble::of("flapping", Healthy, flapping(view)))
-        .chain(Trouble::of("guildsSuspended", Degraded, suspended_copies(view)))
-        .chain(without_guilds(view).and_then(note))
-        .chain(Trouble::of("format", Healthy, held_back(view)))
+        .chain(over.chain(old).chain(missed).map(note))
+        .chain(flapping(view))
+        .chain(suspended_copies(view))
+        .chain(without_guilds(view).map(note))
+        .chain(held_back(view))
         .collect()
 }
 
@@ -66,22 +65,11 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
         let noun = if found().count() == 1 { "bot shard" } else { "bot shards" };
         list_numbers(found()).map(|list| format!("{noun} {list}"))
     };
-    let unconnected = named(&|row| !row.status.is_connected()).map(|list| {
-        let advice = if gateway.copies.is_some() { "" } else { ": start the bot's processes" };
-        format!("no process is connected for {list}, so events wait{advice}")
-    });
-    let bypassed = (!gateway.bypassed_by.is_empty()).then(|| {
-        format!(
-            "the events of {} don't reach the gateway: stop the processes that are connected there to --discord-addr, \
-             or to --bot-addr in the group bot",
-            gateway.bypassed_by.join(", ")
-        )
-    });
-    let behind = named(&|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
-        format!("events of {list} have waited for over a minute: a process hangs or is too slow")
-    });
-    let loading = named(&|row| gateway.loads_late(row))
-        .map(|list| format!("events of {list} wait until the process has its guilds"));
+    let starts_bot = gateway.copies.is_some();
+    let unconnected = named(&|row| !row.status.is_connected());
+    let is_bypassed = !gateway.bypassed_by.is_empty();
+    let behind = named(&|row| row.status.is_connected() && row.backlog.is_behind());
+    let loading = named(&|row| gateway.loads_late(row));
     let dropped = named(&|row| row.backlog.dropped > 0).map(|list| {
         format!(
             "{} events of {list} were dropped since the nodes started; their logs say why",
@@ -96,19 +84,19 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
         format!("the bot gets no events of {intents} before a resharding has added them; if none runs, the log says why")
     });
     let found = [
-        Trouble::of("note", Healthy, refusal),
-        Trouble::of("note", Healthy, intents),
-        Trouble::of("unconnected", Degraded, unconnected),
-        Trouble::of("bypassed", Degraded, bypassed),
-        Trouble::of("behind", Degraded, behind),
-        Trouble::of("loading", Degraded, loading),
-        Trouble::of("note", Healthy, dropped),
+        refusal.map(Diagnosis::Note),
+        intents.map(Diagnosis::Note),
+        unconnected.map(|bot_shards| Diagnosis::Unconnected { bot_shards, starts_bot }),
+        is_bypassed.then_some(Diagnosis::Bypassed { nodes: &gateway.bypassed_by }),
+        behind.map(|bot_shards| Diagnosis::Behind { bot_shards }),
+        loading.map(|bot_shards| Diagnosis::Loading { bot_shards }),
+        dropped.map(Diagnosis::Note),
     ];
-    found.into_iter().flatten().chain(copies).collect()
+    found.into_iter().flatten().map(Diagnosis::trouble).chain(copies).collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.
-fn held_back(view: &StatusView) -> Option<String> {
+fn held_back(view: &StatusView) -> Option<Trouble> {
     let allows = |node: &NodeRow| node.said.as_ref().and_then(|said| said.format_max);
     let newest =
         view.nodes.iter().filter_map(allows).max().filter(|newest| *newest > view.format)?;
@@ -127,31 +115,24 @@ fn held_back(view: &StatusView) -> Option<String> {
     let advice: Vec<_> = update.into_iter().chain(start).collect();
     // If all members allow it, the leader will raise the format soon.
     (!advice.is_empty()).then(|| {
-        let (format, advice) = (view.format, advice.join("; "));
-        format!("the cluster writes data format {format} instead of {newest}: {advice}")
+        Diagnosis::Format { written: view.format, newest, advice: advice.join("; ") }.trouble()
     })
 }
 
 /// Shards that reconnect too often. Each of their connections looks healthy, so nothing else reports this.
-fn flapping(view: &StatusView) -> Option<String> {
+fn flapping(view: &StatusView) -> Option<Trouble> {
     let found = || view.shards.iter().filter(|row| row.connects_of_late.is_some());
     let why = found().find_map(|row| row.last_disconnect.as_deref());
     let why = why.unwrap_or("unknown");
-    let shards = list(found())?;
-    Some(format!(
-        "shards that reconnected repeatedly in the last 10 minutes: {shards}; why the first did: {why}"
-    ))
+    Some(Diagnosis::Flapping { shards: list(found())?, why }.trouble())
 }
 
 /// Shards whose guilds are not kept up to date. The condition `disk` still holds then, because events are not affected.
-fn suspended_copies(view: &StatusView) -> Option<String> {
+fn suspended_copies(view: &StatusView) -> Option<Trouble> {
     let found = || view.shards.iter().filter(|row| row.guilds_suspended);
     let nodes: BTreeSet<_> = found().filter_map(|row| row.node.as_deref()).collect();
     let (shards, nodes) = (list(found())?, Vec::from_iter(nodes).join(", "));
-    Some(format!(
-        "the disk of {nodes} is nearly full or can't be written, so a bot that starts gets outdated guilds of these \
-         shards: {shards}; make room or enlarge the volume"
-    ))
+    Some(Diagnosis::GuildsSuspended { nodes, shards }.trouble())
 }
 
 /// Shards without a complete copy of their guilds. Discord does not send the guilds again during the session.
@@ -228,14 +209,14 @@ mod tests {
         assert_eq!(held_back(&view), None, "it is about to be raised");
 
         view.nodes.push(node("apolo-1", false, Some(said(Some(Format(5))))));
-        let text = held_back(&view).unwrap();
+        let text = held_back(&view).unwrap().text;
         assert_eq!(
             text,
             "the cluster writes data format 5 instead of 6: update apolo on apolo-1, and unset APOLO_FORMAT_MAX there"
         );
 
         view.nodes.push(node("apolo-2", true, None));
-        let text = held_back(&view).unwrap();
+        let text = held_back(&view).unwrap().text;
         assert!(text.contains("apolo on apolo-1, and"), "{text}");
         assert!(
             text.ends_with(

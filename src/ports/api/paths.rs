@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{StatusView, Trouble};
-use apolo_base::model::HealthStatus;
+use super::{NodeDiagnosis, StatusView, Trouble};
 
 /// A broken or slow path between two nodes, or from a node to Discord.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -45,16 +44,14 @@ pub enum PathProblemKind {
 impl StatusView {
     /// Adds these problems, and a trouble for each.
     pub fn with_paths(mut self, paths: Vec<PathProblem>) -> Self {
-        self.troubles.extend(paths.iter().map(|problem| Trouble {
-            kind: problem.kind.as_str().to_owned(),
-            node: Some(problem.node.clone()),
-            level: match problem.kind {
-                PathProblemKind::LinkSlow => HealthStatus::Healthy,
-                _ => HealthStatus::Degraded,
-            },
-            text: problem.to_string(),
-        }));
+        self.troubles.extend(paths.iter().map(PathProblem::trouble));
         Self { paths, ..self }
+    }
+}
+
+impl PathProblem {
+    pub(super) fn trouble(&self) -> Trouble {
+        NodeDiagnosis::Path(self).trouble(&self.node)
     }
 }
 
@@ -103,6 +100,7 @@ impl fmt::Display for PathProblem {
 mod tests {
     use super::*;
     use crate::api::{gateway_readiness, readiness, sample_view};
+    use apolo_base::model::HealthStatus;
 
     #[test]
     fn only_a_node_that_alone_lacks_the_api_is_not_ready_for_the_gateway() {

@@ -1,14 +1,11 @@
 //! Decides whether a node is ready. The answer is derived from its [`StatusView`].
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use apolo_base::model::{DiskSpace, ShardStatus};
 
 use super::{
-    ConsumerGroup, ConsumersView, PathProblemKind, ShardPhase, ShardRow, StatusView,
-    notes::{UNACKNOWLEDGED_FOR, warnings},
+    PathProblemKind, ShardPhase, ShardRow, StatusView, consumer_wait::consumers, notes::warnings,
     view::STALL_TOLD,
 };
 
@@ -40,9 +37,6 @@ pub struct ReadinessCondition {
 /// How many shards are listed in a text. The list of shards has them all.
 const SHARDS_NAMED_MAX: usize = 20;
 
-/// The consumer group whose events the cluster's gateway can get instead.
-const BOT_GROUP: &str = "bot";
-
 /// Decides whether a node is ready.
 ///
 /// A shard that has lost its connection and is reconnecting does not make its node unready, because Discord asks every
@@ -63,7 +57,7 @@ pub fn readiness(view: &StatusView) -> Readiness {
     }));
     conditions.push(shards(view));
     conditions.extend(view.disk.map(disk));
-    conditions.extend(view.consumers.as_ref().map(|it| consumers(it, view)));
+    conditions.extend(consumers(view));
     let ready = conditions.iter().all(|condition| condition.holds);
     Readiness { ready, conditions, notes: warnings(view).into_iter().map(|it| it.text).collect() }
 }
@@ -149,77 +143,6 @@ fn disk(space: DiskSpace) -> ReadinessCondition {
             );
         }
         format!("{mib} MiB are free")
-    })
-}
-
-/// The number of events that this node's shards have received and not handled.
-fn events_behind(view: &StatusView) -> u64 {
-    let own = view.shards.iter().filter(|row| row.here);
-    own.map(|row| row.sequence.0.saturating_sub(row.checkpoint.0)).sum()
-}
-
-/// Whether every group that events wait for has consumers that acknowledge events. A single slow handler is no problem
-/// as long as no other event waits.
-fn consumers(consumers: &ConsumersView, view: &StatusView) -> ReadinessCondition {
-    let (behind, gateway) = (events_behind(view), view.gateway.as_ref());
-    let missing = |group: &&ConsumerGroup| group.required && group.absent_ms.is_some();
-    let missing: Vec<_> = consumers.groups.iter().filter(missing).collect();
-    let stalled: Vec<_> = consumers
-        .groups
-        .iter()
-        .filter(|group| group.required && group.consumers > 0 && behind > 1)
-        .filter_map(|group| Some((group, Duration::from_millis(group.stalled_ms?))))
-        .filter(|(_, span)| *span >= UNACKNOWLEDGED_FOR)
-        .collect();
-    condition("consumers", missing.is_empty() && stalled.is_empty(), || {
-        if let Some((group, span)) = stalled.first() {
-            return format!(
-                "a consumer of group {} has acknowledged nothing for {} s, so events wait ({behind} here): restart the \
-                 group's consumers, or remove the group from --wait-for",
-                group.name,
-                span.as_secs(),
-            );
-        }
-        if missing.is_empty() {
-            let served = gateway
-                .filter(|it| it.serving)
-                .map(|_| format!("{BOT_GROUP}: served by the gateway"));
-            let count =
-                |group: &ConsumerGroup| format!("{}: {} connected", group.name, group.consumers);
-            let counts: Vec<_> =
-                served.into_iter().chain(consumers.groups.iter().map(count)).collect();
-            let none = "no consumer is connected, and events do not wait for one".to_owned();
-            return if counts.is_empty() { none } else { counts.join(", ") };
-        }
-        let names: Vec<_> = missing.iter().map(|group| group.name.as_str()).collect();
-        let waiting: usize = missing.iter().map(|group| group.waiting).sum();
-        let since = missing.iter().filter_map(|group| group.absent_ms).max();
-        let since = since.map(|ms| format!(" for {} s", ms / 1_000)).unwrap_or_default();
-        if missing.iter().all(|group| group.consumers > 0) {
-            return format!(
-                "some processes of the bot have been missing{since}, so events of their shards wait ({waiting} here): \
-                 start all processes of group {}",
-                names.join(", "),
-            );
-        }
-        let url = gateway.and_then(|it| it.url.as_ref()).filter(|_| names.contains(&BOT_GROUP));
-        if url.and(gateway).is_some_and(|it| it.copies.is_some()) {
-            return format!("the bot that apolo starts is not connected{since}: see `apolo logs`");
-        }
-        if let Some(url) = url {
-            return format!(
-                "no bot is connected to {url}{since}, so events wait ({waiting} here): start yours with `apolo exec -- \
-                 node bot.js`, or set that URL in its library; consumers of group {} connect to {}",
-                names.join(", "),
-                consumers.url,
-            );
-        }
-        format!(
-            "no consumer of group {} is connected to {}{since}, so events wait ({waiting} here): start one, or \
-             set --wait-for none to let events pass",
-            names.join(", "),
-            consumers.url,
-        )
     })
 }
 
@@ -337,7 +260,10 @@ pub(super) fn condition(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ExcessShards, HaltView, ShardTarget, sample_view as view, view::STALL_MAX};
+    use crate::api::{
+        ConsumerGroup, ConsumersView, ExcessShards, HaltView, ShardTarget, sample_view as view,
+        view::STALL_MAX,
+    };
     use apolo_base::model::{SessionNumber, ShardId};
 
     fn failing(view: &StatusView) -> Vec<String> {

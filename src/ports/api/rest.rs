@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::Trouble;
-use apolo_base::model::HealthStatus::{Degraded, Healthy};
+use super::{Diagnosis, Trouble};
 
 /// The number of invalid answers in ten minutes at which Discord bans an IP address.
 pub const INVALID_BANNED: u64 = 10_000;
@@ -110,17 +109,11 @@ impl RestView {
             let row = self.routes.iter().filter(|row| of(row) > 0).max_by_key(|row| of(row));
             row.map_or_else(String::new, |row| format!(", most of them for {}", row.route))
         };
-        let banned = (!self.banned.is_empty()).then(|| {
-            let nodes = self.banned.join(", ");
-            format!("Discord has banned the address of {nodes}, so REST requests fail there")
-        });
-        let near = (self.invalid >= INVALID_NEAR).then(|| {
-            format!(
-                "Discord has answered {} REST requests with 401, 403 or 429 in ten minutes{}; it bans an address at \
-                 {INVALID_BANNED}",
-                self.invalid,
-                most(|row| row.recently_invalid)
-            )
+        let banned =
+            (!self.banned.is_empty()).then_some(Diagnosis::RestBanned { nodes: &self.banned });
+        let near = (self.invalid >= INVALID_NEAR).then(|| Diagnosis::RestInvalid {
+            count: self.invalid,
+            most: most(|row| row.recently_invalid),
         });
         let refused: u64 = self.routes.iter().map(|row| row.recently_refused).sum();
         let refused = (refused > 0).then(|| {
@@ -130,17 +123,10 @@ impl RestView {
             )
         });
         let has_permits = self.routes.iter().any(|row| row.permits > 0);
-        let alone = (has_permits && !self.alone.is_empty()).then(|| {
-            let nodes = self.alone.join(", ");
-            format!("REST limits are not shared with {nodes}: the leader is away, or has an older version")
-        });
-        let found = [
-            Trouble::of("restBanned", Degraded, banned),
-            Trouble::of("restInvalid", Degraded, near),
-            Trouble::of("note", Healthy, refused),
-            Trouble::of("restAlone", Healthy, alone),
-        ];
-        found.into_iter().flatten().collect()
+        let alone = (has_permits && !self.alone.is_empty())
+            .then_some(Diagnosis::RestAlone { nodes: &self.alone });
+        let found = [banned, near, refused.map(Diagnosis::Note), alone];
+        found.into_iter().flatten().map(Diagnosis::trouble).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
     shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
-use crate::api::{BOT_CRASHES, CopyStatus, HealthBody, LogsRequest, ShardHistory, StatusView};
+use crate::api::{CopyStatus, HealthBody, LogsRequest, ShardHistory, StatusView, TroubleKind};
 use apolo_base::model::ShardId;
 
 /// How long the status waits for the bot's output. A silent node must not hold it up.
@@ -55,7 +55,7 @@ async fn survey_for((State(shared), Extension(kind), headers): CallerContext) ->
 }
 
 async fn add_last_error(shared: &Shared, view: &mut StatusView) -> Option<()> {
-    let keeps_crashing = view.troubles.iter().any(|it| it.kind == BOT_CRASHES);
+    let keeps_crashing = view.has_trouble(TroubleKind::BotCrashes);
     let copies = view.gateway.as_mut()?.copies.as_mut()?;
     let crashed = copies.rows.iter().find(|it| it.status == CopyStatus::Crashed);
     let unready = copies.rows.iter().find(|it| it.status != CopyStatus::Ready);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use metrics::gauge;
 
 use super::changes::no_outcome;
+use super::findings::FileNames;
 use apolo_base::config::Config;
 use apolo_base::model::{Format, NodeId, ShardTotal, whole_millis};
 use apolo_consensus::raft::RaftHandle;
@@ -71,10 +72,11 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         rows,
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
-        warnings: super::findings::warnings(state),
+        warnings: super::findings::warnings(state, FileNames::Hidden),
         last_away_ms: None,
         back_for_ms: None,
         last_error: None,
+        crash_loop: None,
         stopped: state.bot_stop().is_stopped(),
         hold_commands_ms: own.hold_commands_ms,
         update_obstacle: own

@@ -4,14 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use apolo_base::model::{HealthStatus, NodeId};
+use apolo_base::model::NodeId;
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{CodeVersion, HostFindings};
-use apolo_ports::api::{GatewayView, StatusView, Trouble};
-
-/// The kinds of the troubles of a host's code.
-const NEW_RELEASE: &str = "newRelease";
-const COPY_FAILED: &str = "copyFailed";
+use apolo_ports::api::{GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
 
 /// For this long, a failed copy stops an update that has no `--bot-release`. Then it is only a note.
 const FAILURE_WARNS_FOR: Duration = Duration::from_secs(60);
@@ -20,8 +16,15 @@ const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager o
                         its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
                         start the bot's own file and replace broadcastEval with apolo-client's messages";
 
+/// Whether warnings name the bot's files. The names may hold users' ids, and the status needs no token.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(in crate::app::node) enum FileNames {
+    Shown,
+    Hidden,
+}
+
 /// All warnings, for the status.
-pub(super) fn warnings(state: &State) -> Vec<String> {
+pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
     let mut nodes: Vec<_> = state.nodes().iter().collect();
     nodes.sort_by_key(|(_, node)| &node.name);
     let (copies, mut warnings, mut versions) = (state.copies(), Vec::new(), Vec::new());
@@ -36,7 +39,7 @@ pub(super) fn warnings(state: &State) -> Vec<String> {
         if !state.is_host(id) {
             continue;
         }
-        for risk in risks(findings, name) {
+        for risk in risks(findings, name, files) {
             if !warnings.contains(&risk) {
                 warnings.push(risk);
             }
@@ -55,39 +58,19 @@ pub(super) fn warnings(state: &State) -> Vec<String> {
         }
         versions.extend(findings.code.as_ref().map(|code| (name.as_str(), code)));
     }
-    warnings.extend(differing_code(&versions));
+    warnings.extend(differing_code(&versions, files));
     warnings
 }
 
-/// Removes the names of files from the warnings. They may hold users' ids, and the status needs no token.
-pub(super) fn hide_files(state: &State, gateway: &mut GatewayView) {
-    for warning in gateway.copies.iter_mut().flat_map(|it| &mut it.warnings) {
-        *warning = without_files(state, warning);
-    }
-}
-
-/// Undoes [`hide_files`].
+/// Replaces each warning by its form with the names of files.
 pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
-    let mut named: BTreeMap<_, _> =
-        warnings(state).into_iter().map(|it| (without_files(state, &it), it)).collect();
+    let [hidden, shown] = [FileNames::Hidden, FileNames::Shown].map(|it| warnings(state, it));
+    let mut named: BTreeMap<_, _> = hidden.into_iter().zip(shown).collect();
     for warning in gateway.copies.iter_mut().flat_map(|it| &mut it.warnings) {
         if let Some(named) = named.remove(&*warning) {
             *warning = named;
         }
     }
-}
-
-fn without_files(state: &State, warning: &str) -> String {
-    let mut text = warning.to_owned();
-    for findings in state.nodes().keys().filter_map(|id| state.findings_of(*id)) {
-        if let Some(file) = &findings.data_file {
-            text = text.replace(&format!("changes {file} on"), "changes a file on");
-        }
-        if let Some(file) = findings.code.as_ref().and_then(|it| it.newest.as_ref()) {
-            text = text.replace(&format!(", newest: {file})"), ")");
-        }
-    }
-    text
 }
 
 /// The hosts whose code does not work, or has not shown that it does. `failed_at` keeps when each failure was first seen.
@@ -102,18 +85,11 @@ pub(in crate::app::node) fn troubles(
         let of_release = state.release_of(id).and_then(|it| of_release(state, id, it));
         let is_old =
             failure.is_some() && now - *failed_at.entry(id).or_insert(now) >= FAILURE_WARNS_FOR;
-        let (level, advice) = if is_old && of_release.is_none() {
-            (HealthStatus::Healthy, "")
-        } else {
-            (HealthStatus::Degraded, ", so do not continue an update")
+        let diagnosis = match of_release {
+            Some(obstacle) => NodeDiagnosis::Release { obstacle, has_failed: failure.is_some() },
+            None => NodeDiagnosis::CopyFailed { why: failure?, stops_update: !is_old },
         };
-        let of_copy = |why| format!(
-            "the last copy of the bot on {name} has failed{advice}: {why}; see `apolo logs`, and after a fix restart \
-             that node or run `apolo deploy`"
-        );
-        let text = of_release.or_else(|| failure.map(of_copy))?;
-        let kind = if failure.is_some() { COPY_FAILED } else { NEW_RELEASE }.to_owned();
-        Some(Trouble { kind, node: Some(name.clone()), level, text })
+        Some(diagnosis.trouble(name))
     });
     hosts.collect()
 }
@@ -121,11 +97,12 @@ pub(in crate::app::node) fn troubles(
 /// Adds this node's own release to the troubles. These are up to a second old, and the release may not be committed yet.
 pub(super) fn with_own_release(mut view: StatusView) -> StatusView {
     let obstacle = view.gateway.as_ref().and_then(|it| it.copies.as_ref()?.update_obstacle.clone());
-    let node = Some(view.node.name.clone());
-    let is_told = |it: &Trouble| it.node == node && [NEW_RELEASE, COPY_FAILED].contains(&&*it.kind);
-    if let Some(text) = obstacle.filter(|_| !view.troubles.iter().any(is_told)) {
-        let (kind, level) = (NEW_RELEASE.to_owned(), HealthStatus::Degraded);
-        view.troubles.push(Trouble { kind, node, level, text });
+    let kinds = [TroubleKind::NewRelease, TroubleKind::CopyFailed];
+    let is_told =
+        |it: &Trouble| it.node.as_ref() == Some(&view.node.name) && kinds.contains(&it.kind());
+    if let Some(obstacle) = obstacle.filter(|_| !view.troubles.iter().any(is_told)) {
+        let release = NodeDiagnosis::Release { obstacle, has_failed: false };
+        view.troubles.push(release.trouble(&view.node.name));
     }
     view
 }
@@ -145,8 +122,13 @@ pub(super) fn of_release(state: &State, id: NodeId, release: &str) -> Option<Str
 }
 
 /// The warnings that a host also writes to its own log.
-pub(in crate::app::node) fn risks(findings: &HostFindings, name: &str) -> Vec<String> {
+pub(in crate::app::node) fn risks(
+    findings: &HostFindings,
+    name: &str,
+    files: FileNames,
+) -> Vec<String> {
     let data = findings.data_file.as_ref().map(|file| {
+        let file = if files == FileNames::Shown { file } else { "a file" };
         format!(
             "the bot changes {file} on {name}, and would find other data after a move to another machine: keep the \
              data in a database server, or set --bot-moves to never (wait for this machine) or always (move anyway)"
@@ -155,14 +137,17 @@ pub(in crate::app::node) fn risks(findings: &HostFindings, name: &str) -> Vec<St
     data.into_iter().chain(findings.has_launcher.then(|| LAUNCHER.to_owned())).collect()
 }
 
-fn differing_code(versions: &[(&str, &CodeVersion)]) -> Option<String> {
+fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> Option<String> {
     let mut groups: BTreeMap<u32, (Vec<&str>, &CodeVersion)> = BTreeMap::new();
     for &(name, code) in versions {
         groups.entry(code.checksum).or_insert_with(|| (Vec::new(), code)).0.push(name);
     }
     let described = groups.values().map(|(names, CodeVersion { files, newest, .. })| {
-        let newest = newest.as_deref().unwrap_or("none");
-        format!("{} (files: {files}, newest: {newest})", names.join(", "))
+        let newest = match (newest, file_names) {
+            (Some(_), FileNames::Hidden) => String::new(),
+            (newest, _) => format!(", newest: {}", newest.as_deref().unwrap_or("none")),
+        };
+        format!("{} (files: {files}{newest})", names.join(", "))
     });
     let mut described: Vec<_> = described.collect();
     described.sort_unstable();
@@ -178,7 +163,12 @@ fn differing_code(versions: &[(&str, &CodeVersion)]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use apolo_base::model::HealthStatus;
     use apolo_consensus::state::copies::{CopyCommand, fixtures::Hosts};
+
+    fn warnings(state: &State) -> Vec<String> {
+        super::warnings(state, FileNames::Shown)
+    }
 
     #[test]
     fn hosts_are_grouped_by_their_code_and_a_lost_one_does_not_count() {
@@ -192,7 +182,7 @@ mod tests {
         let expected =
             "between node-1, node-3 (files: 1, newest: a.js) and node-2 (files: 2, newest: a.js):";
         assert!(warnings(&hosts.0)[0].contains(expected), "{:?}", warnings(&hosts.0));
-        assert!(!without_files(&hosts.0, &warnings(&hosts.0)[0]).contains("a.js"));
+        assert!(!super::warnings(&hosts.0, FileNames::Hidden)[0].contains("a.js"));
         hosts.lose(2);
 
         assert_eq!(warnings(&hosts.0), [""; 0]);

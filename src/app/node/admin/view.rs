@@ -145,7 +145,6 @@ impl NodeView {
 
     fn view_of(&self, state: &State) -> StatusView {
         let mut gateway = self.gateway.view(state, &self.name);
-        gateway.iter_mut().for_each(|it| findings::hide_files(state, it));
         if let Some(copies) = gateway.as_mut().and_then(|it| it.copies.as_mut()) {
             self.health.add_to_copies(copies, state);
         }

@@ -1,9 +1,21 @@
 //! What is wrong anywhere in the cluster, and the verdict that follows from it.
+//!
+//! A monitor finds a [`Diagnosis`] or a [`NodeDiagnosis`], which has the facts. `diagnosis` gives each its kind, its
+//! level and its sentence. `kind` says for each [`TroubleKind`] what follows from it, and what to do. A new variant does
+//! not compile without its row in these tables. The API shows the result as a [`Trouble`].
+//!
+//! Code decides by [`Trouble::kind()`] and by the fields of the status, never by a sentence.
+
+mod diagnosis;
+mod kind;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GatewayView, RestView, StatusView};
+use super::{GatewayView, PathProblem, RestView, StatusView};
 use apolo_base::model::HealthStatus;
+
+pub use diagnosis::{Diagnosis, NodeDiagnosis};
+pub use kind::TroubleKind;
 
 /// Something that is wrong with a node, the cluster or the bot. It fails no probe.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -23,16 +35,52 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// A trouble of no particular node, if there is a text.
-    pub(super) fn of(kind: &str, level: HealthStatus, text: Option<String>) -> Option<Self> {
-        text.map(|text| Self { kind: kind.to_owned(), node: None, level, text })
+    pub(super) fn new(
+        kind: TroubleKind,
+        node: Option<&str>,
+        level: HealthStatus,
+        text: String,
+    ) -> Self {
+        Self { kind: kind.to_string(), node: node.map(str::to_owned), level, text }
+    }
+
+    /// Its kind. The field of this name also keeps a kind that this version does not know.
+    #[must_use]
+    pub fn kind(&self) -> TroubleKind {
+        TroubleKind::named(&self.kind)
+    }
+
+    /// Whether one of these explains it. The trouble of one node explains none of another. A link in `paths` belongs to
+    /// both of its nodes.
+    #[must_use]
+    pub fn follows_from(&self, others: &[Self], paths: &[PathProblem]) -> bool {
+        let kind = self.kind();
+        let is_peer = |node: &String| {
+            paths.iter().any(|link| link.peer.as_ref() == Some(node) && link.trouble() == *self)
+        };
+        others.iter().filter(|cause| cause.kind().explains(kind)).any(|cause| {
+            let nodes = cause.node.as_ref().zip(self.node.as_ref());
+            nodes.is_none_or(|(node, own)| node == own || is_peer(node))
+        })
+    }
+
+    /// What to do, unless the text says so.
+    #[must_use]
+    pub fn step(&self) -> Option<String> {
+        let step = self.kind().rules().step?;
+        Some(step.replace("NODE", self.node.as_deref().unwrap_or_default()))
     }
 }
 
 impl StatusView {
     /// Whether this node is out of touch with the leader that it names.
     pub fn doubts_leader(&self) -> bool {
-        self.troubles.iter().any(|trouble| matches!(&*trouble.kind, "noQuorum" | "noLeader"))
+        self.has_trouble(TroubleKind::NoQuorum) || self.has_trouble(TroubleKind::NoLeader)
+    }
+
+    /// Whether one of its `troubles` has this kind.
+    pub fn has_trouble(&self, kind: TroubleKind) -> bool {
+        self.troubles.iter().any(|trouble| trouble.kind() == kind)
     }
 
     /// The health of the shards, lowered by everything else that the bot's users may notice.

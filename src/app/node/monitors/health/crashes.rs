@@ -9,11 +9,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::troubles::trouble;
-use apolo_base::model::{HealthStatus, LogIndex};
+use apolo_base::model::LogIndex;
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{Copies, StartReason};
-use apolo_ports::api::{BOT_CRASHES, Trouble, list_names};
+use apolo_ports::api::CrashLoop;
 
 /// So many crashes in a row are no accident. A copy moves after as many.
 const STREAK_MIN: u32 = 3;
@@ -82,7 +81,7 @@ impl CrashHistory {
     }
 
     /// The bot shards that keep crashing, until they are ready.
-    pub(super) fn trouble(&self, now: Instant) -> Option<Trouble> {
+    pub(super) fn crash_loop(&self, now: Instant) -> Option<CrashLoop> {
         let ready = self.seen.placed.values().filter(|it| it.report.is_ready);
         let ready: BTreeSet<_> = ready.map(|it| it.bot_shard.map_or(0, |it| it.index)).collect();
         let lasting = self.streaks.iter().filter(|(shard, it)| {
@@ -90,16 +89,14 @@ impl CrashHistory {
         });
         let (shards, streaks): (Vec<u32>, Vec<&CrashStreak>) = lasting.unzip();
         let seconds = (now - streaks.iter().map(|it| it.first).min()?).as_secs().max(1);
-        let what = match shards[..] {
-            _ if shards.len() >= self.seen.wanted().count() => "the bot crashes".to_owned(),
-            [only] => format!("bot shard {only} crashes"),
-            _ => format!("{} bot shards crash", shards.len()),
-        };
+        let is_whole_bot = shards.len() >= self.seen.wanted().count();
         let nodes: BTreeSet<_> = streaks.iter().flat_map(|it| &it.nodes).collect();
-        let nodes = list_names(nodes.into_iter().map(String::as_str));
-        let count: u32 = streaks.iter().map(|it| it.count).sum();
-        let text = format!("{what} at each start, on {nodes}; {count} crashes in {seconds} s");
-        Some(trouble(BOT_CRASHES, HealthStatus::Degraded, text))
+        Some(CrashLoop {
+            bot_shards: if is_whole_bot { Vec::new() } else { shards },
+            nodes: nodes.into_iter().cloned().collect(),
+            crashes: streaks.iter().map(|it| it.count).sum(),
+            seconds,
+        })
     }
 }
 
@@ -107,6 +104,7 @@ impl CrashHistory {
 mod tests {
     use super::*;
     use apolo_consensus::state::copies::{CopyCommand, CopyReport, fixtures::Hosts};
+    use apolo_ports::api::Diagnosis;
 
     /// Two crashes on each of two nodes, a second apart.
     fn crashed(start: Instant) -> (Hosts, CrashHistory) {
@@ -115,7 +113,7 @@ mod tests {
             let id = hosts.start_on(node)[0];
             let report = CopyReport { restarts: 2, ends_since_ready: 2, ..CopyReport::default() };
             hosts.change(CopyCommand::Report(id, report));
-            assert_eq!(history.trouble(start), None);
+            assert_eq!(history.crash_loop(start), None);
             history.observe(&hosts.0, start + Duration::from_secs(node));
             hosts.change(CopyCommand::Ended(id));
         }
@@ -127,14 +125,14 @@ mod tests {
         let start = Instant::now();
         let ((mut hosts, mut history), now) = (crashed(start), start + Duration::from_secs(5));
         let text = "the bot crashes at each start, on node-1 and node-2; 4 crashes in 4 s";
-        assert_eq!(history.trouble(now).unwrap().text, text);
-        assert_eq!(history.trouble(now + STREAK_GAP_MAX), None);
+        assert_eq!(Diagnosis::BotCrashes(&history.crash_loop(now).unwrap()).trouble().text, text);
+        assert_eq!(history.crash_loop(now + STREAK_GAP_MAX), None);
 
         let id = hosts.start_on(3)[0];
         hosts.change(CopyCommand::Report(id, CopyReport { is_ready: true, ..Default::default() }));
         history.observe(&hosts.0, now);
 
-        assert_eq!((history.trouble(now), history.restarts.counts[&0]), (None, 4));
+        assert_eq!((history.crash_loop(now), history.restarts.counts[&0]), (None, 4));
     }
 
     #[test]

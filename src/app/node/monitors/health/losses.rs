@@ -5,13 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::troubles::trouble;
-use apolo_base::model::{
-    HealthStatus::{Degraded, Healthy},
-    ShardId,
-};
+use apolo_base::model::ShardId;
 use apolo_discord::gateway::EventLoss;
-use apolo_ports::api::Trouble;
+use apolo_ports::api::{NodeDiagnosis, Trouble};
 
 /// How long the status shows a loss. The owner may look only after a user has complained.
 const SHOWN_FOR: Duration = Duration::from_mins(30);
@@ -38,38 +34,16 @@ pub(super) fn recent(losses: Vec<(ShardId, EventLoss, Instant)>, now: Instant) -
 impl RecentLoss {
     pub(super) fn trouble(&self, node: &str) -> Option<Trouble> {
         let shards = match self.others {
-            0 => format!("shard {} on {node}", self.shard),
-            others => format!("shard {} and {others} more on {node}", self.shard),
+            0 => format!("shard {}", self.shard),
+            others => format!("shard {} and {others} more", self.shard),
         };
-        let (kind, level, text) = match self.cause {
-            // A new session brings all guilds, so nothing stays wrong.
-            EventLoss::RefusedResume => (
-                "resumeRefused",
-                Healthy,
-                format!(
-                    "Discord refused to resume {shards} after a move or a restart, so events may be lost: the RESUME came too \
-                     late, from another address, or beside an open socket; `apolo doctor --live` shows what Discord accepts"
-                ),
-            ),
-            EventLoss::Omitted => (
-                "eventsOmitted",
-                Degraded,
-                format!(
-                    "Discord left out the oldest events when it resumed {shards}, so the bot's cache may be stale: a restart \
-                     of the bot renews it"
-                ),
-            ),
-            EventLoss::Skipped => (
-                "payloadSkipped",
-                Degraded,
-                format!(
-                    "a payload for {shards} was too large, too deep or damaged, so the bot lacks an event or a guild: \
-                     the node's log names it"
-                ),
-            ),
+        let diagnosis = match self.cause {
+            EventLoss::RefusedResume => NodeDiagnosis::ResumeRefused { shards },
+            EventLoss::Omitted => NodeDiagnosis::EventsOmitted { shards },
+            EventLoss::Skipped => NodeDiagnosis::PayloadSkipped { shards },
             EventLoss::Other => return None,
         };
-        Some(trouble(kind, level, text))
+        Some(diagnosis.trouble(node))
     }
 }
 

@@ -32,7 +32,9 @@ use apolo_consensus::raft::Beat;
 use apolo_consensus::state::State;
 use apolo_consensus::store::Pulse;
 use apolo_discord::gateway::Interactions;
-use apolo_ports::api::{CommandsView, CopiesView, StatusView, Trouble};
+use apolo_ports::api::{
+    CommandsView, CopiesView, CrashLoop, Diagnosis, StatusView, Trouble, TroubleKind,
+};
 use apolo_ports::consumer::{Consumers, GROUP_DEFAULT};
 use apolo_ports::proxy::SupervisedConnections;
 use apolo_shards::agent::ShardRegistry;
@@ -70,6 +72,7 @@ struct KnownHealth {
     bot_name: Option<String>,
     bot_start: Option<Duration>,
     commands: Option<CommandsView>,
+    crash_loop: Option<CrashLoop>,
     troubles: Vec<Trouble>,
 }
 
@@ -102,14 +105,16 @@ impl HealthMonitor {
         let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
         // The last round may be a second older than the rest of the view.
         let is_connected = known.doubted.has_process(&absence::claim_statuses(state));
-        troubles.retain(|it| !is_connected || it.kind != troubles::NO_BOT);
-        troubles.extend(troubles::of_the_log(apolo_base::telemetry::dropped_log_lines()));
+        troubles.retain(|it| !is_connected || it.kind() != TroubleKind::NoBot);
+        let dropped_lines = apolo_base::telemetry::dropped_log_lines();
+        troubles.extend((dropped_lines > 0).then(|| Diagnosis::Log { dropped_lines }.trouble()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }
     }
 
     /// Adds what the nodes have measured.
     pub(in crate::app::node) fn add_to_copies(&self, copies: &mut CopiesView, state: &State) {
         let (own, known) = (self.connections.usages(), self.known());
+        copies.crash_loop.clone_from(&known.crash_loop);
         copies.last_away_ms = known.absence.last.map(|(_, span)| whole_millis(span));
         copies.back_for_ms = known.absence.last.map(|(at, _)| whole_millis(at.elapsed()));
         for row in &mut copies.rows {

@@ -13,7 +13,7 @@ use super::{
     HealthCursor, HealthMonitor,
     absence::{bot_silence, claim_statuses},
     commands::CommandHistory,
-    troubles::{ABSENT_FROM, NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
+    troubles::{ABSENT_FROM, ObservedCluster, ObservedNode, SILENT_FROM},
 };
 use crate::app::node::{
     admin::{findings, peer_status::PeerStatus, view::NodeView},
@@ -28,7 +28,7 @@ use apolo_consensus::lease::OwnLease;
 use apolo_consensus::raft::{Leadership, RaftHandle};
 use apolo_consensus::state::{NodePresence, State};
 use apolo_consensus::transport::Transport;
-use apolo_ports::api::{CommandsView, Trouble};
+use apolo_ports::api::{CommandsView, CrashLoop, Diagnosis, Trouble, TroubleKind};
 use apolo_ports::timeline::{Fact, Timeline};
 use apolo_shards::backlog::Backlogs;
 
@@ -137,12 +137,12 @@ impl HealthRounds {
             let mut troubles = self.observe(commands, hears_all, now).troubles();
             let state = self.state();
             troubles.extend(findings::troubles(&state, &mut self.failed_at, now));
-            if !state.bot_stop().is_stopped() {
-                troubles.extend(self.monitor.known().crashes.trouble(now));
-            }
+            let crash_loop = self.monitor.known().crashes.crash_loop(now);
+            let crash_loop = crash_loop.filter(|_| !state.bot_stop().is_stopped());
+            troubles.extend(crash_loop.as_ref().map(|it| Diagnosis::BotCrashes(it).trouble()));
             // 3. Tell.
             self.log(&troubles, now);
-            self.show(commands, troubles);
+            self.show(commands, crash_loop, troubles);
             sleep_until(ends).await;
         }
     }
@@ -241,11 +241,11 @@ impl HealthRounds {
     fn log(&mut self, troubles: &[Trouble], now: Instant) {
         let own = self.state().nodes().get(&self.raft.id()).map(|node| node.name.clone());
         for trouble @ Trouble { kind, node, text, .. } in troubles {
-            let is_own = node.is_none() || *node == own && kind != "lost";
+            let is_own = node.is_none() || *node == own && trouble.kind() != TroubleKind::Lost;
             let key = (kind.clone(), node.clone());
             if let Some(seen) = self.logged.get_mut(&key) {
                 *seen = now;
-            } else if is_own && !trouble.follows_from(troubles) {
+            } else if is_own && !trouble.follows_from(troubles, &[]) {
                 self.logged.insert(key, now);
                 warn!(kind, step = trouble.step(), "{text}");
             }
@@ -259,13 +259,19 @@ impl HealthRounds {
         });
     }
 
-    fn show(&self, commands: Option<CommandsView>, troubles: Vec<Trouble>) {
-        let has_bot = |troubles: &[Trouble]| troubles.iter().all(|it| it.kind != NO_BOT);
+    fn show(
+        &self,
+        commands: Option<CommandsView>,
+        crash_loop: Option<CrashLoop>,
+        troubles: Vec<Trouble>,
+    ) {
+        let has_bot =
+            |troubles: &[Trouble]| troubles.iter().all(|it| it.kind() != TroubleKind::NoBot);
         let mut known = self.monitor.known();
         if has_bot(&known.troubles) != has_bot(&troubles) {
             self.timeline.push([Fact::of_the_bot(has_bot(&troubles))], UnixMillis::now());
         }
-        (known.commands, known.troubles) = (commands, troubles);
+        (known.commands, known.crash_loop, known.troubles) = (commands, crash_loop, troubles);
     }
 
     fn uses_gateway(&self) -> bool {

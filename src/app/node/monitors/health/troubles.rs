@@ -1,10 +1,9 @@
-//! Puts into words what is wrong with the nodes, the cluster and the bot. Pure.
+//! Finds out what is wrong with the nodes, the cluster and the bot. Pure.
 
 use std::{net::SocketAddr, time::Duration};
 
 use super::wire::NodeSigns;
-use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
-use apolo_ports::api::Trouble;
+use apolo_ports::api::{Diagnosis, NodeDiagnosis, Trouble};
 
 /// A node of which nothing was heard for this long is silent. News through another node may be two rounds old.
 pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);
@@ -20,9 +19,6 @@ pub(super) const ABSENT_FROM: Duration = Duration::from_secs(3);
 
 /// Fewer voters survive no loss.
 const VOTERS_SAFE: usize = 3;
-
-/// The kind of the trouble that the timeline also reports.
-pub(super) const NO_BOT: &str = "noBot";
 
 /// What is known of a node.
 #[derive(Clone, Debug, Default)]
@@ -63,211 +59,100 @@ pub(super) struct ObservedCluster {
 impl ObservedCluster {
     /// All troubles: first those of the whole, then those of each node.
     pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let bot = (self.botless_for >= ABSENT_FROM).then(|| {
-            let text = if self.waits_for_host {
-                "the bot is not connected, so no command is answered: it waits for its machine"
-            } else if self.starts_bot {
-                "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, see `apolo logs`"
-            } else {
-                "the bot has no process at all, so no command is answered: start it"
-            };
-            trouble(NO_BOT, Critical, text.to_owned())
-        });
-        let fall = self.fall.clone().map(|text| trouble("commands", Degraded, text));
-        let stopped = || {
-            trouble(
-                "botStopped",
-                Degraded,
-                "the bot is stopped, and its events wait: run `apolo start`".to_owned(),
-            )
-        };
-        let (bot, fall) = if self.is_stopped { (Some(stopped()), None) } else { (bot, fall) };
+        let (waits_for_host, starts_bot) = (self.waits_for_host, self.starts_bot);
+        let bot = (self.botless_for >= ABSENT_FROM)
+            .then_some(Diagnosis::NoBot { waits_for_host, starts_bot });
+        let fall = self.fall.as_deref().map(|sentence| Diagnosis::Commands { sentence });
+        let (bot, fall) =
+            if self.is_stopped { (Some(Diagnosis::BotStopped), None) } else { (bot, fall) };
         let whole = [self.of_the_voters(), self.of_the_members(), bot, fall].into_iter().flatten();
-        whole.chain(self.nodes.iter().flat_map(ObservedNode::troubles)).collect()
+        let of_nodes = self.nodes.iter().flat_map(ObservedNode::troubles);
+        whole.map(Diagnosis::trouble).chain(of_nodes).collect()
     }
 
     /// Why the cluster is not the one that its owner believes to have.
-    fn of_the_members(&self) -> Option<Trouble> {
+    fn of_the_members(&self) -> Option<Diagnosis<'_>> {
+        if let Some(twin) = self.twin {
+            return Some(Diagnosis::CopiedData { twin });
+        }
         let (members, expected) = (self.nodes.len(), self.expected_nodes);
-        let learners = self.nodes.iter().filter(|it| !it.is_voter && !it.is_lost);
-        let learner = learners.map(|it| &it.name).next();
-        let (kind, text) = if let Some(twin) = self.twin {
-            let text = format!(
-                "the node at {twin} has a copy of this node's data directory, so both run the bot: on all machines but \
-                 one, stop apolo, delete the data directory (apolo-data), and start apolo again"
-            );
-            ("copiedData", text)
-        } else if members < expected.min(VOTERS_SAFE) {
-            let text = format!(
-                "the cluster has only {members} of the {expected} nodes that --expect names, so it survives no loss: \
-                 start the others; if they run, `apolo status` there says why they have not joined"
-            );
-            ("fewNodes", text)
-        } else {
-            let name = learner.filter(|_| self.voters < self.wanted_voters.min(VOTERS_SAFE))?;
-            let text = format!(
-                "{name} does not vote yet, so the loss of a voter would stop the cluster: wait until it has caught up, \
-                 which usually takes seconds"
-            );
-            ("fewVoters", text)
-        };
-        Some(trouble(kind, Degraded, text))
+        if members < expected.min(VOTERS_SAFE) {
+            return Some(Diagnosis::FewNodes { members, expected });
+        }
+        let learner = &self.nodes.iter().find(|it| !it.is_voter && !it.is_lost)?.name;
+        (self.voters < self.wanted_voters.min(VOTERS_SAFE))
+            .then_some(Diagnosis::FewVoters { learner })
     }
 
-    fn of_the_voters(&self) -> Option<Trouble> {
-        let (voters, needed) = (self.voters, self.voters / 2 + 1);
+    fn of_the_voters(&self) -> Option<Diagnosis<'_>> {
+        let (voters, needed, has_lease) = (self.voters, self.voters / 2 + 1, self.has_lease);
         let reached = voters.saturating_sub(self.unreached.len());
         if reached < needed {
-            let text = format!(
-                "no quorum: this node reaches {reached} of {voters} voters and needs {needed}, so its events wait; start \
-                 {}, or repair the network",
-                self.unreached.join(", ")
-            );
-            return Some(trouble("noQuorum", Critical, text));
+            return Some(Diagnosis::NoQuorum { voters, unreached: &self.unreached });
         }
-        let effect = if self.has_lease {
-            "running shards go on delivering events, but failovers, new sessions and writes wait"
-        } else {
-            "this node's events wait"
-        };
         let stalled = self.nodes.iter().filter(|node| {
-            node.is_voter && node.stalled_ms().is_some() && !self.unreached.contains(&node.name)
+            node.is_voter && node.stalled_for().is_some() && !self.unreached.contains(&node.name)
         });
         if reached.saturating_sub(stalled.count()) < needed {
-            let text = format!("nothing can be committed until a disk takes writes: {effect}");
-            return Some(trouble("noCommits", Degraded, text));
+            return Some(Diagnosis::NoCommits { has_lease });
         }
-        (self.leaderless_for >= ABSENT_FROM).then(|| {
-            let seconds = self.leaderless_for.as_secs();
-            let text = format!("this node has reached no leader for {seconds} s: {effect}");
-            trouble("noLeader", Degraded, text)
-        })
+        let lasted = self.leaderless_for;
+        (lasted >= ABSENT_FROM).then_some(Diagnosis::NoLeader { lasted, has_lease })
     }
 }
 
 impl ObservedNode {
     pub(super) fn troubles(&self) -> Vec<Trouble> {
+        let signs = &self.signs;
         let found = [
             self.of_its_absence(),
             self.of_its_disk(),
             self.of_its_bot(),
-            self.of_a_displaced_bot(),
-            self.of_a_slow_client(),
-            self.of_starvation(),
-            self.of_a_pause(),
-            self.of_its_flags(),
+            signs.has_displaced_bot.then_some(NodeDiagnosis::BotDisplaced),
+            signs.has_slow_client.then_some(NodeDiagnosis::ClientSlow),
+            signs.starved_percent.map(|percent| NodeDiagnosis::Starved { percent }),
+            signs.paused_ms.map(|ms| NodeDiagnosis::Paused { lasted: Duration::from_millis(ms) }),
+            signs.renews_sessions.then_some(NodeDiagnosis::NewSessions),
         ];
-        let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
-        let losses = self.signs.losses.iter().filter_map(|loss| loss.trouble(&self.name));
-        found.into_iter().flatten().chain(losses).map(named).collect()
+        let losses = signs.losses.iter().filter_map(|loss| loss.trouble(&self.name));
+        found.into_iter().flatten().map(|it| it.trouble(&self.name)).chain(losses).collect()
     }
 
-    fn of_its_absence(&self) -> Option<Trouble> {
-        let (name, seconds) = (&self.name, self.silent_for.as_secs());
-        let silence = format!("has not answered for {seconds} s: it is down, paused or cut off");
-        let (kind, text) = match (self.is_lost, self.silent_for >= SILENT_FROM) {
-            (true, true) => ("lost", format!("{name} is lost, and {silence}")),
-            (true, false) => ("lost", format!("{name} is lost")),
-            (false, true) => ("silent", format!("{name} {silence}")),
-            (false, false) => return None,
-        };
-        Some(trouble(kind, Degraded, text))
+    fn of_its_absence(&self) -> Option<NodeDiagnosis<'_>> {
+        let silent_for = Some(self.silent_for).filter(|it| *it >= SILENT_FROM);
+        if self.is_lost {
+            return Some(NodeDiagnosis::Lost { silent_for });
+        }
+        silent_for.map(|silent_for| NodeDiagnosis::Silent { silent_for })
     }
 
-    fn of_its_disk(&self) -> Option<Trouble> {
-        let name = &self.name;
+    fn of_its_disk(&self) -> Option<NodeDiagnosis<'_>> {
         if self.signs.is_disk_full {
-            let text = format!("the disk of {name} is full, so it stores nothing: make room");
-            return Some(trouble("diskFull", Degraded, text));
+            return Some(NodeDiagnosis::DiskFull);
         }
-        if let Some(ms) = self.stalled_ms() {
-            let text =
-                format!("the disk of {name} is stalled: a write has waited for {} s", ms / 1_000);
-            return Some(trouble("diskStalled", Degraded, text));
+        if let Some(waited) = self.stalled_for() {
+            return Some(NodeDiagnosis::DiskStalled { waited });
         }
-        let ms = self.signs.slow_write_ms?;
-        let text = format!("the disk of {name} is slow: recent writes took {ms} ms each");
-        Some(trouble("diskSlow", Healthy, text))
+        Some(NodeDiagnosis::DiskSlow { write_ms: self.signs.slow_write_ms? })
     }
 
-    fn of_its_bot(&self) -> Option<Trouble> {
+    fn of_its_bot(&self) -> Option<NodeDiagnosis<'_>> {
         if self.signs.bot_ignores_pings {
-            let text = format!(
-                "the bot at {} gets no guilds and no events, because its library answers no WebSocket ping: see \
-                 docs/other-libraries.md",
-                self.name
-            );
-            return Some(trouble("botSilent", Degraded, text));
+            return Some(NodeDiagnosis::BotIgnoresPings);
         }
         let ms = self.signs.bot_silent_ms.filter(|ms| *ms >= BOT_SILENT_FROM_MS)?;
-        let (name, seconds) = (&self.name, ms / 1_000);
-        let text = format!(
-            "a process of the bot at {name} has answered nothing for {seconds} s: it hangs, or its event loop is blocked"
-        );
-        Some(trouble("botSilent", Degraded, text))
+        Some(NodeDiagnosis::BotSilent { silent_for: Duration::from_millis(ms) })
     }
 
-    fn of_a_displaced_bot(&self) -> Option<Trouble> {
-        let name = self.signs.has_displaced_bot.then_some(&self.name)?;
-        let text = format!(
-            "a connection of the bot at {name} gets no events, because another has replaced it: stop the old process; \
-             if the bot logs in twice, use one client, or start it with `apolo run`"
-        );
-        Some(trouble("botDisplaced", Healthy, text))
+    fn stalled_for(&self) -> Option<Duration> {
+        self.signs.write_under_way_ms.filter(|ms| *ms >= STALLED_FROM_MS).map(Duration::from_millis)
     }
-
-    fn of_a_slow_client(&self) -> Option<Trouble> {
-        let name = self.signs.has_slow_client.then_some(&self.name)?;
-        let text = format!(
-            "an extra client of the bot at {name} has lost events, because it read them too slowly: give it fewer intents"
-        );
-        Some(trouble("clientSlow", Degraded, text))
-    }
-
-    fn of_starvation(&self) -> Option<Trouble> {
-        let (name, percent) = (&self.name, self.signs.starved_percent?);
-        let text =
-            format!("{name} is short of processor time: it waits for {percent} % of the time");
-        Some(trouble("starved", Healthy, text))
-    }
-
-    fn of_a_pause(&self) -> Option<Trouble> {
-        let name = &self.name;
-        let seconds = Duration::from_millis(self.signs.paused_ms?).as_secs_f64();
-        let text = format!(
-            "{name} was paused for {seconds:.1} s: it was frozen, or got no processor time"
-        );
-        Some(trouble("paused", Healthy, text))
-    }
-
-    fn of_its_flags(&self) -> Option<Trouble> {
-        let name = self.signs.renews_sessions.then_some(&self.name)?;
-        let text = format!(
-            "{name} was started with --new-sessions: remove the flag, or a start after a resharding may undo that and drop every session"
-        );
-        Some(trouble("newSessions", Healthy, text))
-    }
-
-    fn stalled_ms(&self) -> Option<u64> {
-        self.signs.write_under_way_ms.filter(|ms| *ms >= STALLED_FROM_MS)
-    }
-}
-
-/// The trouble of a node that has dropped this many lines since its log last worked.
-pub(super) fn of_the_log(dropped: u64) -> Option<Trouble> {
-    (dropped > 0).then(|| {
-        let text = format!("this node's log is blocked or fails: {dropped} lines were dropped");
-        trouble("log", Healthy, text)
-    })
-}
-
-pub(super) fn trouble(kind: &str, level: HealthStatus, text: String) -> Trouble {
-    Trouble { kind: kind.to_owned(), node: None, level, text }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use apolo_base::model::HealthStatus::Degraded;
 
     fn cluster() -> ObservedCluster {
         let node = |name: &str| ObservedNode {

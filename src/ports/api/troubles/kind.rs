@@ -1,0 +1,231 @@
+//! The kinds of troubles, and the rules of each: what follows from it, and what to do next.
+
+use std::fmt;
+
+use serde::{
+    Deserialize, Serialize,
+    de::{IntoDeserializer as _, value},
+};
+
+/// The kind of a trouble. In camel case, it is the name in JSON, in the log and in a metric's label.
+///
+/// The most urgent kinds come first, and each stands before the kinds that follow from it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(missing_docs, reason = "the sentences of `Diagnosis` say what each kind means")]
+pub enum TroubleKind {
+    Member,
+    NoQuorum,
+    Halt,
+    BotCrashes,
+    NoGateway,
+    DiskFull,
+    DiskStalled,
+    NoCommits,
+    NoLeader,
+    Lease,
+    BotStopped,
+    NoBot,
+    CopyEnded,
+    BotSilent,
+    Lost,
+    Silent,
+    Shards,
+    Consumers,
+    // Nothing follows from the other kinds, so their order does not matter.
+    Behind,
+    BotAwaited,
+    BotDisplaced,
+    BotShardEnded,
+    Bypassed,
+    ClientSlow,
+    Commands,
+    CopiedData,
+    CopyFailed,
+    DeployFailed,
+    Disk,
+    DiskSlow,
+    Draining,
+    EventsOmitted,
+    FewNodes,
+    FewVoters,
+    Flapping,
+    Format,
+    GuildsSuspended,
+    Leader,
+    LinkDown,
+    LinkSlow,
+    Loading,
+    Log,
+    NewRelease,
+    NewSessions,
+    NoApi,
+    Note,
+    Paused,
+    PayloadSkipped,
+    RestAlone,
+    RestBanned,
+    RestInvalid,
+    ResumeRefused,
+    ShardsDown,
+    ShardsUnstarted,
+    Starved,
+    Store,
+    Unconnected,
+    /// A kind of a later version. Its trouble is shown, and explains no other.
+    #[serde(other)]
+    Unknown,
+}
+
+/// What a kind of trouble means for the status.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct KindRules {
+    /// Groups of kinds that follow from it, and are not shown beside it.
+    effects: &'static [&'static [TroubleKind]],
+    /// What to do, unless the sentence says so. `NODE` stands for the trouble's node.
+    pub(super) step: Option<&'static str>,
+    /// Whether one sentence can name several nodes.
+    pub(in crate::api) is_shared: bool,
+    /// Whether the bot's last error belongs to it.
+    pub(in crate::api) shows_error: bool,
+}
+
+impl TroubleKind {
+    /// The kinds that follow whenever the bot gets no events.
+    const UNSERVED: &[Self] = &[
+        Self::BotAwaited,
+        Self::ShardsUnstarted,
+        Self::Unconnected,
+        Self::Behind,
+        Self::Loading,
+        Self::Commands,
+    ];
+
+    /// The kinds that follow whenever shards can't connect.
+    const NO_SHARDS: &[Self] =
+        &[Self::Shards, Self::ShardsDown, Self::ShardsUnstarted, Self::Flapping];
+
+    pub(in crate::api) const fn rules(self) -> KindRules {
+        use TroubleKind::*;
+        let plain = KindRules { effects: &[], step: None, is_shared: false, shows_error: false };
+        match self {
+            Member => plain.explains(&[&[Lease, Leader, Consumers], Self::NO_SHARDS]),
+            NoQuorum => plain.explains(&[
+                &[Lease, Leader, Lost, Silent, LinkDown, RestAlone, Format, NoBot],
+                Self::NO_SHARDS,
+                Self::UNSERVED,
+            ]),
+            Halt => plain.explains(&[Self::NO_SHARDS, Self::UNSERVED]),
+            BotCrashes => plain
+                .explains(&[&[NoBot, CopyEnded, CopyFailed, DeployFailed], Self::UNSERVED])
+                .step("Fix the code, and run `apolo deploy`.")
+                .with_error(),
+            NoGateway => plain.explains(&[&[NoApi], Self::NO_SHARDS, Self::UNSERVED]).shared(),
+            DiskFull => plain.explains(&[&[Disk, Store, DiskStalled, GuildsSuspended]]).shared(),
+            DiskStalled => {
+                plain.explains(&[&[Store]]).step("Check that disk, and what else writes to it.")
+            }
+            NoCommits => plain.explains(&[&[Leader, RestAlone]]),
+            NoLeader => {
+                plain.explains(&[&[Lease, Leader, RestAlone]]).step("Look for a slow disk or link.")
+            }
+            Lease => plain.explains(&[&[Leader, ShardsDown]]),
+            BotStopped => plain.explains(&[Self::UNSERVED]),
+            NoBot => plain.explains(&[&[CopyEnded], Self::UNSERVED]).with_error(),
+            CopyEnded => plain.explains(&[Self::UNSERVED]).with_error(),
+            BotSilent => plain
+                .explains(&[&[Behind, Commands]])
+                .step("See `apolo logs`. To replace the process now, run `apolo deploy`."),
+            Lost => plain.explains(&[&[LinkDown]]).step(
+                "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`.",
+            ),
+            Silent => plain.explains(&[&[LinkDown]]).step("Start it, or repair its network."),
+            Shards => plain.explains(&[&[ShardsDown]]).step("See `apolo shards`."),
+            Consumers => plain.explains(&[&[ShardsUnstarted]]),
+            ShardsDown | ShardsUnstarted => plain.step("See `apolo shards`."),
+            Commands => plain.step("See `apolo logs`."),
+            BotShardEnded => plain.with_error(),
+            NoApi | CopyFailed => plain.shared(),
+            Behind | BotAwaited | BotDisplaced | Bypassed | ClientSlow | CopiedData
+            | DeployFailed | Disk | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters
+            | Flapping | Format | GuildsSuspended | Leader | LinkDown | LinkSlow | Loading
+            | Log | NewRelease | NewSessions | Note | Paused | PayloadSkipped | RestAlone
+            | RestBanned | RestInvalid | ResumeRefused | Starved | Store | Unconnected
+            | Unknown => plain,
+        }
+    }
+
+    /// The kind with this name, or `Unknown`.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        let parsed: Result<_, value::Error> = Self::deserialize(name.into_deserializer());
+        parsed.unwrap_or(Self::Unknown)
+    }
+
+    /// Whether a trouble of the other kind follows from one of this kind.
+    pub(super) fn explains(self, other: Self) -> bool {
+        self.rules().effects.iter().any(|group| group.contains(&other))
+    }
+
+    /// Sorts the most urgent kind first. Kinds that explain nothing come last, in no order.
+    pub(in crate::api) const fn urgency(self) -> Self {
+        if self.rules().effects.is_empty() { Self::Unknown } else { self }
+    }
+}
+
+impl fmt::Display for TroubleKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl KindRules {
+    const fn explains(self, effects: &'static [&'static [TroubleKind]]) -> Self {
+        Self { effects, ..self }
+    }
+
+    const fn step(self, step: &'static str) -> Self {
+        Self { step: Some(step), ..self }
+    }
+
+    const fn shared(self) -> Self {
+        Self { is_shared: true, ..self }
+    }
+
+    const fn with_error(self) -> Self {
+        Self { shows_error: true, ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn all() -> impl Iterator<Item = TroubleKind> {
+        (0..TroubleKind::Unknown as u32).map(|nth| {
+            TroubleKind::deserialize(value::U32Deserializer::<value::Error>::new(nth)).unwrap()
+        })
+    }
+
+    #[test]
+    fn no_kinds_hide_each_other() {
+        for cause in all() {
+            assert!(all().all(|effect| !cause.explains(effect) || cause < effect), "{cause}");
+        }
+    }
+
+    #[test]
+    fn the_released_names_stay_and_a_later_one_is_unknown() {
+        let released = "noQuorum noLeader noCommits noBot commands lost silent diskFull diskStalled diskSlow \
+             paused starved botCrashes botSilent botDisplaced clientSlow botStopped copyFailed newRelease copiedData \
+             fewNodes fewVoters resumeRefused eventsOmitted payloadSkipped newSessions log noGateway noApi linkDown \
+             linkSlow note flapping guildsSuspended format unconnected bypassed behind loading botShardEnded \
+             copyEnded deployFailed restBanned restInvalid restAlone member lease leader store draining halt shards \
+             disk consumers botAwaited shardsDown shardsUnstarted";
+
+        for name in released.split(' ') {
+            assert_eq!(TroubleKind::named(name).to_string(), name);
+        }
+        assert_eq!(TroubleKind::named("meteor"), TroubleKind::Unknown);
+    }
+}
