@@ -5,7 +5,7 @@ const { Buffer } = require('node:buffer');
 const { closeSync, openSync, writeSync } = require('node:fs');
 const { announceEnd, isCrashing } = require('./exits.cjs');
 const { noteEvent } = require('./reports.cjs');
-const { ignoreError } = require('./wrappers.cjs');
+const { ignoreError, wrap } = require('./wrappers.cjs');
 
 /** The beginning of an event from a node, which is readable even with compression, and the most bytes that it has. */
 const EVENT_HEAD = /\{"t":"\w+","s":(\d+),"op":0,/;
@@ -32,13 +32,12 @@ function followEvents(socket) {
   if (socket.prependListener) socket.prependListener('message', note);
   else socket.addEventListener('message', ({ data }) => note(data));
   socket.addEventListener('close', () => connections.delete(socket));
-  const { close } = socket;
-  socket.close = function (...args) {
+  wrap(socket, 'close', (close, self, args) => {
     // With another code, the library means to resume.
-    if (args[0] !== 1000 && args[0] !== 1001) return close.apply(this, args);
+    if (args[0] !== 1000 && args[0] !== 1001) return close.apply(self, args);
     announceEnd(socket, progress.received);
-    return close.apply(this, isCrashing() ? [CLOSED_BY_CRASH] : args);
-  };
+    return close.apply(self, isCrashing() ? [CLOSED_BY_CRASH] : args);
+  });
 }
 
 /** See `proxy/supervised/dispatched.rs`. The bot works without the file. */

@@ -7,7 +7,7 @@ const { watchReady } = require('./readiness.cjs');
 const { isRedirected } = require('./redirect.cjs');
 const { noteEvent } = require('./reports.cjs');
 const { serveSocketThreads } = require('./threads.cjs');
-const { before } = require('./wrappers.cjs');
+const { around, before } = require('./wrappers.cjs');
 
 /** The `WebSocketManager` of a discord.js client. */
 function adaptDiscordJs(manager) {
@@ -21,7 +21,7 @@ function adaptDiscordJs(manager) {
     watchReady(manager.client);
     if (manager.client.options.ws?.buildStrategy) serveSocketThreads();
   });
-  if (manager.attachEvents) before(manager, 'attachEvents', () => addBuckets(manager._ws));
+  before(manager, 'attachEvents', () => addBuckets(manager._ws));
   // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.
   before(manager, 'handlePacket', (packet, from) => {
     // The sockets may be in other threads.
@@ -34,13 +34,12 @@ function adaptDiscordJs(manager) {
 
 /** A client pauses only for lack of buckets. The node's own answer has enough, but a REST proxy passes Discord's on. */
 function addBuckets(sockets) {
-  const fetchInformation = sockets?.fetchGatewayInformation?.bind(sockets);
-  if (!fetchInformation) return;
-  sockets.fetchGatewayInformation = async (...args) => {
-    const gateway = await fetchInformation(...args);
+  if (!sockets) return;
+  around(sockets, 'fetchGatewayInformation', async (fetchInformation) => {
+    const gateway = await fetchInformation();
     if (gateway?.session_start_limit && isRedirected(gateway.url)) gateway.session_start_limit.max_concurrency = BUCKETS;
     return gateway;
-  };
+  });
 }
 
 module.exports = { adaptDiscordJs };

@@ -7,7 +7,7 @@ const { adaptShard } = require('./eris.cjs');
 const { adaptClusterManager, adaptShardingManager } = require('./managers.cjs');
 const { READY_EVENTS, watchReady } = require('./readiness.cjs');
 const { redirectUndici } = require('./redirect.cjs');
-const { before } = require('./wrappers.cjs');
+const { before, wrap } = require('./wrappers.cjs');
 const { adaptWs } = require('./ws.cjs');
 
 // A process can have many copies of a library: the one in Node.js, packages, and copies inside bundles, where classes
@@ -21,13 +21,12 @@ function adaptEmitters() {
     [['createShard', 'respawnAll', 'spawn'], adaptShardingManager],
     [['createCluster', 'respawnAll', 'spawn'], adaptClusterManager],
   ];
-  const { init } = EventEmitter;
-  EventEmitter.init = function (...args) {
-    const result = init.apply(this, args);
-    const prototype = Object.getPrototypeOf(this) ?? {};
-    adapters.find(([shape]) => shape.every((name) => name in prototype))?.[1](this, prototype);
+  wrap(EventEmitter, 'init', (init, emitter, args) => {
+    const result = init.apply(emitter, args);
+    const prototype = Object.getPrototypeOf(emitter) ?? {};
+    adapters.find(([shape]) => shape.every((name) => name in prototype))?.[1](emitter, prototype);
     return result;
-  };
+  });
   // Bun does not call `init`. There, a discord.js client is found when it gets a ready listener.
   for (const method of globalThis.Bun ? ['on', 'once'] : []) {
     before(EventEmitter.prototype, method, function (name) {

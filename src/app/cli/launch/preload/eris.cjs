@@ -5,7 +5,7 @@ const Module = require('node:module');
 const { BUCKETS } = require('./environment.cjs');
 const { watchReady } = require('./readiness.cjs');
 const { isRedirected } = require('./redirect.cjs');
-const { before } = require('./wrappers.cjs');
+const { before, wrap } = require('./wrappers.cjs');
 
 /** A `Shard` of Eris or Oceanic. */
 function adaptShard(shard) {
@@ -14,11 +14,9 @@ function adaptShard(shard) {
 
 /** Eris asks for its buckets only if its token begins with `Bot `. Its emitters may be those of eventemitter3. */
 function adaptEris() {
-  const { load } = Module.prototype;
-  if (!load) return;
-  Module.prototype.load = function (file, ...rest) {
-    const result = load.call(this, file, ...rest);
-    const shards = /\/gateway\/ShardManager\.js$/.test(file) && this.exports?.prototype;
+  wrap(Module.prototype, 'load', (load, loaded, [file, ...rest]) => {
+    const result = load.call(loaded, file, ...rest);
+    const shards = /\/gateway\/ShardManager\.js$/.test(file) && loaded.exports?.prototype;
     if (shards?.setConcurrency && shards.tryConnect) {
       before(shards, 'tryConnect', function () {
         watchReady(this._client);
@@ -27,7 +25,7 @@ function adaptEris() {
       });
     }
     return result;
-  };
+  });
 }
 
 module.exports = { adaptEris, adaptShard };

@@ -16,7 +16,7 @@ function announceExit(connections) {
   // A listener for this event would prevent the crash.
   before(process, 'emit', (name, error) => name === 'unhandledRejection' && noteCrash(error));
   const announce = () => connections.forEach((it, socket) => announceEnd(socket, it.dispatched ?? it.received));
-  for (const name of ['exit', 'execve']) if (process[name]) before(process, name, announce);
+  for (const name of ['exit', 'execve']) before(process, name, announce);
   Module.syncBuiltinESMExports();
 }
 

@@ -6,7 +6,7 @@ const { join, resolve: resolvePath } = require('node:path');
 const { fileURLToPath } = require('node:url');
 const { variable } = require('./environment.cjs');
 const { haltAt, reserved } = require('./reserved.cjs');
-const { ignoreError } = require('./wrappers.cjs');
+const { before, ignoreError } = require('./wrappers.cjs');
 
 /** The most written files that a process reports. */
 const WRITES_MAX = 1000;
@@ -52,16 +52,13 @@ function followFiles() {
     copyFile: [1, replace],
   };
   for (const [name, [at, use]] of Object.entries(uses)) {
-    const apply = (original, self, args) => {
+    const note = (...args) => {
       const [file, ...rest] = args.slice(at);
       if (typeof file === 'string' || file instanceof URL) {
         ignoreError(() => use(resolvePath(file instanceof URL ? fileURLToPath(file) : file), ...rest));
       }
-      return Reflect.apply(original, self, args);
     };
-    for (const [owner, key] of [[fs, name], [fs, `${name}Sync`], [fs.promises, name]]) {
-      owner[key] &&= new Proxy(owner[key], { apply });
-    }
+    for (const [owner, key] of [[fs, name], [fs, `${name}Sync`], [fs.promises, name]]) before(owner, key, note);
   }
 }
 

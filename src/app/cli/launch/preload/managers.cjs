@@ -4,7 +4,7 @@
 const timers = require('node:timers');
 const { isPermitted, ownShard } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
-const { around, before } = require('./wrappers.cjs');
+const { around, before, wrap } = require('./wrappers.cjs');
 
 /** The managers' default pauses for each shard, and the signatures of `spawn` that are known to have them. */
 const SHARDING_MANAGER = { pauseMs: 5500, signature: /^async spawn\(\{[^}]*\bdelay\b[^,]*=\s*5_?500\b/ };
@@ -20,18 +20,18 @@ function adaptShardingManager(manager, prototype) {
   const { pauseMs, signature } = SHARDING_MANAGER;
   if (shard) {
     // Without this, the manager of each copy would start all shards.
-    manager.spawn = function (options) {
+    wrap(manager, 'spawn', (spawn, _, [options]) => {
       reportOfProcess('launched');
-      Object.assign(this, { shardList: [shard.id], totalShards: shard.count });
-      return prototype.spawn.call(this, { ...options, amount: shard.count });
-    };
+      Object.assign(manager, { shardList: [shard.id], totalShards: shard.count });
+      return spawn.call(manager, { ...options, amount: shard.count });
+    });
   } else if (signature.test(prototype.spawn)) {
-    manager.spawn = function (options) {
-      if (options?.delay !== undefined) return prototype.spawn.call(this, options);
-      const left = () => this.shardList.length - this.shards.size;
-      const stop = startTogether(this, 'shardCreate', left, () => (left() > 0 ? pauseMs : 0));
-      return prototype.spawn.call(this, { ...options, delay: 0 }).finally(stop);
-    };
+    wrap(manager, 'spawn', (spawn, _, [options]) => {
+      if (options?.delay !== undefined) return spawn.call(manager, options);
+      const left = () => manager.shardList.length - manager.shards.size;
+      const stop = startTogether(manager, 'shardCreate', left, () => (left() > 0 ? pauseMs : 0));
+      return spawn.call(manager, { ...options, delay: 0 }).finally(stop);
+    });
   }
   if (manager._performOnShards) around(manager, 'spawn', (spawn) => delayQuestions(manager, spawn));
 }
@@ -69,18 +69,18 @@ function delayQuestions(manager, spawn) {
 function adaptClusterManager(manager, prototype) {
   const { pauseMs, signature } = CLUSTER_MANAGER;
   if (!signature.test(prototype.spawn)) return;
-  manager.spawn = function (options) {
-    const { queue, spawnOptions } = this;
+  wrap(manager, 'spawn', (spawn, _, [options]) => {
+    const { queue, spawnOptions } = manager;
     // The constructor has put the default into `spawnOptions`.
     const isDefault = options?.delay === undefined && spawnOptions?.delay === pauseMs;
-    if (!isDefault || !queue?.options?.auto || !Array.isArray(queue.queue)) return prototype.spawn.call(this, options);
+    if (!isDefault || !queue?.options?.auto || !Array.isArray(queue.queue)) return spawn.call(manager, options);
     before(queue, 'add', (item) => (item.timeout = 0));
-    const stop = startTogether(this, 'clusterCreate', () => queue.queue.length, (it) => pauseMs * it.shardList.length);
-    return prototype.spawn.call(this, options).finally(() => {
+    const stop = startTogether(manager, 'clusterCreate', () => queue.queue.length, (it) => pauseMs * it.shardList.length);
+    return spawn.call(manager, options).finally(() => {
       delete queue.add;
       stop();
     });
-  };
+  });
 }
 
 /**
@@ -102,7 +102,7 @@ function startTogether(manager, created, left, pauseOf) {
     // A child shares the processors with others. At a cluster's first start, it also waits for Discord's schedule.
     const longer = Math.min(timeout * cores + msUntilDue(), TIMER_MS_MAX);
     // discord.js remembers the timeout for the child's next start.
-    child.spawn = (next) => spawn(next === longer ? timeout : next);
+    around(child, 'spawn', (_, next) => spawn(next === longer ? timeout : next));
     due += pauseOf(child);
 
     const spawned = spawn(hasTimeout ? longer : timeout);
@@ -124,7 +124,7 @@ function startTogether(manager, created, left, pauseOf) {
 
   const adapt = (child) => {
     const spawn = child.spawn.bind(child);
-    child.spawn = (timeout) => start(child, spawn, timeout);
+    around(child, 'spawn', (_, timeout) => start(child, spawn, timeout));
   };
   manager.on(created, adapt);
   return () => manager.off(created, adapt);

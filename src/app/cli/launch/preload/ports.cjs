@@ -5,7 +5,7 @@ const EventEmitter = require('node:events');
 const { isPermitted, variable } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
 const { haltAt } = require('./reserved.cjs');
-const { before } = require('./wrappers.cjs');
+const { around, before } = require('./wrappers.cjs');
 
 /** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */
 function followPorts() {
@@ -24,20 +24,19 @@ function followPorts() {
     ports.set(this, port);
   });
   if (globalThis.Bun) {
-    const { serve } = globalThis.Bun;
-    globalThis.Bun.serve = (options) => {
+    around(globalThis.Bun, 'serve', (serve, options) => {
       const port = Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000);
       haltAt(port);
       freePort(port);
       try {
-        const server = serve(options);
+        const server = serve();
         reportOfProcess(`listens-${port}`);
         return server;
       } catch (error) {
         reportRefusal(port, error);
         throw error;
       }
-    };
+    });
   }
 }
 

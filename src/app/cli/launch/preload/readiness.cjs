@@ -34,7 +34,7 @@ function watchReady(client) {
   const end = () => (endStart = void endStart?.());
   // A login that has failed may be tried again.
   watchedClients.set(client, () => timer || (endStart ??= beginStart()));
-  for (const name of ['destroy', 'disconnect']) if (client[name]) before(client, name, () => timer || end());
+  for (const name of ['destroy', 'disconnect']) before(client, name, () => timer || end());
   around(client, 'emit', (emit, name) => {
     if (!endStart || !READY_EVENTS.includes(name)) return emit();
     const deadline = performance.now() + READY_MS_MAX;

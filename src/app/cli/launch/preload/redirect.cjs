@@ -12,6 +12,7 @@ const { isNodeJs, node, parse, variable } = require('./environment.cjs');
 const { answerHello, starts } = require('./readiness.cjs');
 const { notePost, report, reportLife, reportOfProcess } = require('./reports.cjs');
 const { nameClient } = require('./threads.cjs');
+const { wrap } = require('./wrappers.cjs');
 
 const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
@@ -26,13 +27,13 @@ function redirectHttp() {
   for (const [protocol, module] of Object.entries(modules)) {
     originals[protocol] = { request: module.request, get: module.get };
     for (const name of ['request', 'get']) {
-      module[name] = function (...args) {
+      wrap(module, name, (original, self, args) => {
         const options = optionsAtNode(protocol, args);
-        if (!options) return originals[protocol][name].apply(this, args);
+        if (!options) return original.apply(self, args);
         const callback = args.find((argument) => typeof argument === 'function');
         agent ??= isNodeJs ? new Agent({ ...globalAgent.options, proxyEnv: undefined }) : undefined;
         return originals[node.protocol][name]({ ...options, agent }, callback);
-      };
+      });
     }
   }
   Module.syncBuiltinESMExports();
@@ -67,12 +68,10 @@ function redirectGlobals() {
     const path = url && url.pathname + url.search;
     return url && goesToNode(url.origin.replace(/^ws/, 'http'), path, isWebSocket) && node.origin + pathAtNode(path, isWebSocket);
   };
-  globalThis.fetch = new Proxy(fetch, {
-    apply(original, self, [input, ...rest]) {
-      const isRequest = input instanceof Request;
-      const url = atNode(isRequest ? input.url : input, false);
-      return original.call(self, url && isRequest ? new Request(url, input) : url || input, ...rest);
-    },
+  wrap(globalThis, 'fetch', (original, self, [input, ...rest]) => {
+    const isRequest = input instanceof Request;
+    const url = atNode(isRequest ? input.url : input, false);
+    return original.call(self, url && isRequest ? new Request(url, input) : url || input, ...rest);
   });
   globalThis.WebSocket = new Proxy(WebSocket, {
     construct(original, [address, ...rest], target) {
@@ -88,16 +87,16 @@ function redirectGlobals() {
 }
 
 /** undici, which is also behind `fetch` and `WebSocket`, sends all requests through its `DispatcherBase`. */
-function redirectUndici(dispatcher, prototype) {
+function redirectUndici(dispatcher) {
   let direct;
-  dispatcher.dispatch = function (options, ...rest) {
+  wrap(dispatcher, 'dispatch', (dispatch, self, [options, ...rest]) => {
     const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
     // No known library uses undici's WebSocket, so it would never report ready.
     if (isForNode) options = { ...options, origin: node.origin, path: pathAtNode(options.path, options.upgrade, false) };
     if (isForNode) notePost(options);
     if (isForNode) direct ??= hasOwnConnector(dispatcher) && new dispatcher.constructor();
-    return prototype.dispatch.call((isForNode && direct) || this, options, ...rest);
-  };
+    return dispatch.call((isForNode && direct) || self, options, ...rest);
+  });
 }
 
 /** Whether this is an `Agent` that makes its connections its own way, like those in a `ProxyAgent` and for SOCKS. */

@@ -5,6 +5,7 @@
 const { Buffer } = require('node:buffer');
 const threads = require('node:worker_threads');
 const { beginStart, starts, watchStarts } = require('./readiness.cjs');
+const { wrap } = require('./wrappers.cjs');
 
 /** Only in a thread of a `WorkerShardingStrategy`: the result of `nameThread` in the client's thread. */
 let clientThread;
@@ -77,12 +78,11 @@ function openChannel(threadId, onMessage) {
 
 /** The node takes a pong as a sign that the handlers run. */
 function delayPongs(socket) {
-  const { pong } = socket;
-  socket.pong = (data, mask, callback) => {
+  wrap(socket, 'pong', (pong, _, [data, mask, callback]) => {
     askClientThread(() => socket.readyState === socket.OPEN && pong.call(socket, data, mask));
     // `ws` drops a connection that has too many pending pongs.
     callback?.();
-  };
+  });
 }
 
 module.exports = { delayPongs, followClientThread, hasOnlySockets, nameClient, serveSocketThreads };

@@ -6,6 +6,7 @@ import os
 import sys
 
 from .environment import FOLDER
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,26 +20,21 @@ def pass_on_to_children() -> None:
         os.environ["PATH"] = with_entry(os.path.join(FOLDER, "bin"), os.environ["PATH"])
     put = os.putenv
 
+    @replaces(os, "putenv")
     def put_with_folder(name: Any, value: Any) -> None:
         put(name, with_entry(FOLDER, value) if os.fsdecode(name) == "PYTHONPATH" else value)
-
-    os.putenv = put_with_folder
 
 
 def adapt_subprocess(module: ModuleType) -> None:
     """The same for a child that gets a changed copy of the environment."""
-    from functools import wraps
-
     initialize = module.Popen.__init__
 
-    @wraps(initialize)
+    @replaces(module.Popen, "__init__")
     def initialize_with_folder(*args: Any, **options: Any) -> None:
         variables = dict(options.get("env") or {})
         if "APOLO_GATEWAY_URL" in variables and "PYTHONPATH" in variables:
             options["env"] = {**variables, "PYTHONPATH": with_entry(FOLDER, variables["PYTHONPATH"])}
         initialize(*args, **options)
-
-    module.Popen.__init__ = initialize_with_folder
 
 
 def with_entry(entry: str, search_path: str | bytes) -> str:

@@ -14,6 +14,7 @@ from .environment import START_ID
 from .exits import exit_hooks, is_exiting
 from .readiness import connecting
 from .reports import note_event
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -102,6 +103,7 @@ def follow_connections(module: ModuleType) -> None:
     receive, close = module.ClientWebSocketResponse.receive, module.ClientWebSocketResponse.close
     event_head = re.compile(EVENT_HEAD)
 
+    @replaces(module.ClientWebSocketResponse, "receive")
     async def receive_and_note(socket: Any, *args: Any, **options: Any) -> Any:
         connection = connections.get(socket)
         if connection:
@@ -126,6 +128,7 @@ def follow_connections(module: ModuleType) -> None:
                 connections[socket].report_ready()
         return message
 
+    @replaces(module.ClientWebSocketResponse, "close")
     async def announce_and_close(socket: Any, *, code: int = 1000, **options: Any) -> Any:
         connection = connections.pop(socket, None)
         # With another code, the library means to resume.
@@ -138,7 +141,5 @@ def follow_connections(module: ModuleType) -> None:
         for connection in list(connections.values()):
             connection.announce_end(connection.started)
 
-    module.ClientWebSocketResponse.receive = receive_and_note
-    module.ClientWebSocketResponse.close = announce_and_close
     atexit.register(on_exit)
     exit_hooks.append(on_exit)

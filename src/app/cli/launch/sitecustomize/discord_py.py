@@ -7,7 +7,7 @@ from time import monotonic
 from .environment import BOT_SHARD, PAUSE_SECONDS
 from .readiness import Readiness, connecting, with_failure_report
 from .reports import reported
-from .wrappers import before
+from .wrappers import before, replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ def adapt_discord_py(library: ModuleType) -> None:
 
 def watch_on_ready(library: ModuleType) -> None:
     """Each listener, also that of a cog, gets its task from `_schedule_event`."""
-    from functools import wraps
     from weakref import WeakKeyDictionary
 
     # Each client has its own `HTTPClient`.
@@ -42,14 +41,14 @@ def watch_on_ready(library: ModuleType) -> None:
     except AttributeError:
         return
 
-    @wraps(dispatch)
+    @replaces(library.Client, "dispatch")
     def watch_and_dispatch(*args: Any, **options: Any) -> Any:
         readiness = args[1:2] == ("ready",) and starting(args[0])
         if readiness:
             readiness.watch_tasks()
         return dispatch(*args, **options)
 
-    @wraps(schedule)
+    @replaces(library.Client, "_schedule_event")
     def schedule_and_note(*args: Any, **options: Any) -> Any:
         readiness = args[2:3] == ("on_ready",) and starting(args[0])
         if not readiness:
@@ -57,8 +56,6 @@ def watch_on_ready(library: ModuleType) -> None:
         task = schedule(args[0], with_failure_report(args[1]), *args[2:], **options)
         readiness.tasks.append(task)
         return task
-
-    library.Client.dispatch, library.Client._schedule_event = watch_and_dispatch, schedule_and_note
 
 
 def assign_shard(library: ModuleType) -> None:
@@ -80,7 +77,6 @@ def assign_shard(library: ModuleType) -> None:
 def remove_pause(library: ModuleType) -> None:
     """Skips the pause in the library's `before_identify_hook`. A bot's own hook replaces that one, and so stays."""
     import asyncio
-    from functools import wraps
 
     pause: Any = getattr(getattr(library, "Client", None), "before_identify_hook", None)
     launch: Any = getattr(getattr(library, "AutoShardedClient", None), "launch_shard", None)
@@ -89,14 +85,14 @@ def remove_pause(library: ModuleType) -> None:
         return
     identified_at: dict[int | None, float] = {}
 
-    @wraps(pause)
+    @replaces(library.Client, "before_identify_hook")
     async def pause_for_repeats(client: Any, shard_id: int | None, *, initial: bool = False) -> None:
         # Nothing else slows down a shard that has to identify again and again.
         is_repeat = shard_id in identified_at and monotonic() < identified_at[shard_id] + PAUSE_SECONDS
         await pause(client, shard_id, initial=initial or ("gateway" in reported and not is_repeat))
         identified_at[shard_id] = monotonic()
 
-    @wraps(launch)
+    @replaces(library.AutoShardedClient, "launch_shard")
     async def launch_until_ready(client: Any, gateway: Any, shard_id: int, **options: Any) -> None:
         await launch(client, gateway, shard_id, **options)
         # The forks call `on_ready` soon after the last launch, even if a shard has no READY. At a cluster's first
@@ -106,6 +102,3 @@ def remove_pause(library: ModuleType) -> None:
                 await client.wait_for("shard_connect", check=lambda it: it == shard_id, timeout=PAUSE_SECONDS)
             except asyncio.TimeoutError:
                 pass
-
-    library.Client.before_identify_hook = pause_for_repeats
-    library.AutoShardedClient.launch_shard = launch_until_ready

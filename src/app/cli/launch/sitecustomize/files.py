@@ -7,6 +7,7 @@ import sys
 from time import monotonic
 
 from .reserved import halt_at, reserved
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -85,13 +86,10 @@ def follow_missing_files(owner: Any, *names: str) -> None:
                     pass  # That is no path.
             return is_there
 
-        # `pickle` finds a function by these.
-        check_and_note.__module__ = getattr(owner, "__module__", owner.__name__)
-        check_and_note.__name__, check_and_note.__qualname__ = check.__name__, check.__qualname__
         return check_and_note
 
     for name in names:
-        setattr(owner, name, follow(getattr(owner, name)))
+        replaces(owner, name)(follow(getattr(owner, name)))
 
 
 def note_reading(path: str) -> None:

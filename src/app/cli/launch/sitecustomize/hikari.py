@@ -5,6 +5,7 @@ from __future__ import annotations
 from .environment import BUCKETS, PAUSE_SECONDS
 from .readiness import Readiness, connecting, report_failure
 from .redirect import GATEWAY_HOST
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -14,7 +15,6 @@ if TYPE_CHECKING:
 
 def adapt_hikari(module: ModuleType) -> None:
     """hikari pauses only for lack of buckets. The node's answer has enough, but a REST proxy passes Discord's on."""
-    from functools import wraps
     from re import fullmatch
 
     try:
@@ -24,13 +24,13 @@ def adapt_hikari(module: ModuleType) -> None:
         return
     is_default = False
 
-    @wraps(start)
+    @replaces(module.GatewayBot, "start")
     async def note_and_start(bot: Any, **options: Any) -> None:
         nonlocal is_default
         is_default = options.get("startup_window_delay", PAUSE_SECONDS) == PAUSE_SECONDS
         await start(bot, **options)
 
-    @wraps(fetch)
+    @replaces(rest, "fetch_gateway_bot_info")
     async def fetch_with_buckets(client: Any) -> Any:
         gateway = await fetch(client)
         try:
@@ -40,19 +40,15 @@ def adapt_hikari(module: ModuleType) -> None:
             pass  # This version keeps its pauses.
         return gateway
 
-    module.GatewayBot.start, rest.fetch_gateway_bot_info = note_and_start, fetch_with_buckets
-
 
 def watch_started_event(module: ModuleType) -> None:
     """For this event, hikari's `dispatch` returns one future for all listeners. One task dispatches both events."""
-    from functools import wraps
-
     try:
         dispatch = module.EventManagerBase.dispatch
     except AttributeError:
         return
 
-    @wraps(dispatch)
+    @replaces(module.EventManagerBase, "dispatch")
     def dispatch_and_watch(manager: Any, event: Any, *args: Any, **options: Any) -> Any:
         listeners = dispatch(manager, event, *args, **options)
         readiness = connecting.get()
@@ -64,5 +60,3 @@ def watch_started_event(module: ModuleType) -> None:
         elif type(event).__name__ == "ExceptionEvent" and type(event.failed_event).__name__ == "StartedEvent":
             report_failure(event.exception)
         return listeners
-
-    module.EventManagerBase.dispatch = dispatch_and_watch

@@ -6,6 +6,7 @@ import os
 
 from .reports import report_of_process
 from .reserved import halt_at
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ def follow_ports(module: ModuleType) -> None:
 
     bind = module.socket.bind
 
+    @replaces(module.socket, "bind")
     def free_and_bind(self: Any, address: Any) -> None:
         port = address[1] if isinstance(address, tuple) and len(address) > 1 else None
         if not port or self.type != module.SOCK_STREAM:
@@ -34,8 +36,6 @@ def follow_ports(module: ModuleType) -> None:
                 report_of_process(f"refused-{port}")
             raise
         report_of_process(f"listens-{port}")
-
-    module.socket.bind = free_and_bind
 
 
 def free_port(port: object) -> None:

@@ -6,6 +6,7 @@ from contextvars import ContextVar
 
 from .exits import is_exiting
 from .reports import report_of_process
+from .wrappers import disguise
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ def with_failure_report(listener: Any) -> Any:
             error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
             raise
 
+    disguise(run, listener)
     return run
 
 

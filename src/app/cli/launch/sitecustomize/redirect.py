@@ -12,6 +12,7 @@ import sys
 from .environment import BOT_SHARD, NODE_URL, START_ID
 from .readiness import connecting
 from .reports import note_post, report, report_life, report_of_process
+from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ def redirect(module: ModuleType) -> None:
     node = module.URL(NODE_URL)
     initialize = module.ClientRequest.__init__
 
+    @replaces(module.ClientRequest, "__init__")
     def initialize_for_node(self: Any, method: str, url: Any, *args: Any, **options: Any) -> None:
         headers = options.get("headers") or {}
         if goes_to_node(node, url, is_websocket="Upgrade" in headers):
@@ -42,8 +44,6 @@ def redirect(module: ModuleType) -> None:
             headers.pop("Host", None)
             options["proxy"] = None
         initialize(self, method, url, *args, **options)
-
-    module.ClientRequest.__init__ = initialize_for_node
 
 
 def name_process() -> dict[str, object]:
