@@ -166,9 +166,15 @@ impl Supervision {
     ) -> Result<(), DeployError> {
         let is_auto = self.supervisor.rules.order == DeployOrder::Auto;
         let before = old.read().await;
-        if let Some(conflict) = Conflict::foreseen(&before, self.taken_port).filter(|_| is_auto) {
-            self.check_start(before, later).await.map_err(old_goes_on)?;
-            return self.repeat_as_stop_first(conflict, later).await;
+        match Conflict::foreseen(&before, self.taken_port).filter(|_| is_auto) {
+            Some(file @ Conflict::File(_)) => {
+                warn!("the old process {file}, so the deploy is stop-first");
+                return self.stop_first(later).await;
+            }
+            Some(port @ Conflict::Port(_)) => {
+                return self.check_and_stop_first(old, port, later).await;
+            }
+            None => {}
         }
         // 1. Start the new process, and keep the old one until the new one has passed its trial.
         let new = self.start_process(&[]).map_err(DeployError::NotStarted).map_err(old_goes_on)?;
@@ -185,8 +191,12 @@ impl Supervision {
         let tried = code_error.map_or(tried, |it| Err(DeployError::BrokenListener(it)));
         // 2. If the two can't run side by side, or the new one has failed, give the events back to the old one.
         if matches!(conflict, Some(Conflict::File(_))) {
-            // On SIGTERM, it could save stale data.
-            new.tree.process.signal(Signal::KILL);
+            match new.freeze_unless_saving().await {
+                // On SIGTERM, it could save stale data.
+                None => new.tree.process.signal(Signal::KILL),
+                Some(file) if tried.is_ok() => return self.finish_at_once(&file, later).await,
+                Some(_) => {}
+            }
         }
         // A port can explain a failure.
         let explains = |it: &Conflict| matches!(it, Conflict::Port(_)) && later.next.is_none();
@@ -221,7 +231,8 @@ impl Supervision {
             self.other = None;
             warn_of_posts(&before, &old.read().await);
         } else {
-            self.make_way_for_spare(later).await?;
+            // With `--spares`, the new process gets nothing before the old one has ended.
+            self.make_way(later).await?;
         }
         match overlap.obstacles().await.0 {
             // The new process may have needed the port only while the old one was ending.
@@ -235,31 +246,56 @@ impl Supervision {
         Ok(())
     }
 
-    /// Lets the new code run until it logs in, or needs a file or a port of the old process. So code that can't start
-    /// stops nothing. The process gets no events, and no signal on which it could save stale data.
-    async fn check_start(
+    /// Lets the new code run until it logs in, or needs a port of the old process. So code that can't start stops nothing.
+    /// The process gets no events.
+    async fn check_and_stop_first(
         &mut self,
-        old: ProcessReport,
+        old: &Reports,
+        port: Conflict,
         later: &mut DeployRequests,
     ) -> Result<(), DeployError> {
-        let mut reserved = old.held_files;
-        reserved.extend(old.bound.iter().map(u16::to_string));
-        // It is no field, so that a stop kills it too.
-        let mut new = self.start_process(&reserved).map_err(DeployError::NotStarted)?;
+        let reserved = old.read().await.bound;
+        let new =
+            self.start_process(&reserved).map_err(DeployError::NotStarted).map_err(old_goes_on)?;
+        let new = self.other.insert(new);
         (new.bar, new.life.rule) = (new.claims.bar(), self.supervisor.rules.trial);
-        let (reports, has_logged_in) = (Reports::of(Some(&new)), new.claims.watch_login());
-        let has_started = async {
-            while !has_logged_in() && !reports.read().await.has_halted {
+        let (reports, has_logged_in) = (Reports::of(Some(&*new)), new.claims.watch_login());
+        let is_over = async {
+            while !has_logged_in()
+                && !reports.read().await.has_halted
+                && old.read().await.held_files.is_empty()
+            {
                 sleep(REPORTS_EVERY).await;
             }
         };
         let checked = tokio::select! {
             biased;
-            failed = reach(&mut new, later, |_| false) => failed,
-            () = has_started => Ok(()),
+            failed = reach(new, later, |_| false) => failed,
+            () = is_over => Ok(()),
         };
-        new.tree.kill().await;
-        checked
+        new.life.rule = self.supervisor.rules.hangs;
+        match new.freeze_unless_saving().await {
+            None => new.tree.kill().await,
+            Some(file) if checked.is_ok() => return self.finish_at_once(&file, later).await,
+            Some(_) => new.end(Signal::TERM).await,
+        }
+        self.other = None;
+        checked.map_err(old_goes_on)?;
+        let conflict = Conflict::foreseen(&old.read().await, None).unwrap_or(port);
+        self.repeat_as_stop_first(conflict, later).await
+    }
+
+    /// The two processes can't run side by side, and the new one may be in the middle of a save. So it stays.
+    async fn finish_at_once(
+        &mut self,
+        file: &str,
+        later: &mut DeployRequests,
+    ) -> Result<(), DeployError> {
+        warn!(
+            file,
+            "the new process has begun to replace a file beside the old one, which is stopped now, so changes may be lost; use `--deploy stop-first`"
+        );
+        self.make_way(later).await
     }
 
     async fn repeat_as_stop_first(
@@ -296,24 +332,27 @@ impl Supervision {
         }
     }
 
-    /// With `--spares`, the new process gets nothing before the old one has ended.
-    async fn make_way_for_spare(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
-        self.stop_running().await;
+    /// Stops the old process before the new one has passed its trial.
+    async fn make_way(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
+        if let Some(old) = &mut self.running {
+            let _held = old.finish_lent_events().await;
+            old.stop(Signal::TERM).await;
+        }
         self.running = self.other.take();
+        if let Some(new) = &mut self.running {
+            new.bar = None;
+            new.tree.process.release_ports();
+        }
         self.try_only_process(later).await
     }
 
     async fn stop_first(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
-        self.stop_running().await;
-        self.start_running().map_err(DeployError::NotStarted).map_err(none_goes_on)?;
-        self.try_only_process(later).await
-    }
-
-    async fn stop_running(&mut self) {
         if let Some(old) = &mut self.running {
             old.stop(Signal::TERM).await;
         }
         self.running = None;
+        self.start_running().map_err(DeployError::NotStarted).map_err(none_goes_on)?;
+        self.try_only_process(later).await
     }
 
     async fn try_only_process(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {

@@ -52,8 +52,8 @@ pub struct ProcessStart<'a> {
     pub shard: Option<BotShard>,
     /// In a deploy, the old process, which still runs.
     pub beside: Option<u32>,
-    /// The paths and ports of that process at which this one has to halt.
-    pub reserved: &'a [String],
+    /// The ports of that process at which this one has to halt.
+    pub reserved: &'a [u16],
     pub(crate) node: Option<&'a OwnBotLink>,
 }
 
@@ -78,6 +78,9 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Lets them go on at the ports in [`ProcessStart::reserved`].
+    fn release_ports(&self) {}
+
     /// `None` if they report nothing.
     fn reports(&self) -> Option<ReportReader> {
         None
@@ -93,8 +96,10 @@ pub struct ProcessReport {
     /// The TCP ports that it has bound, and those that it has found in use.
     pub bound: Vec<u16>,
     pub refused: Vec<u16>,
-    /// The paths of the data files that the bot replaces without reading them again.
+    /// The paths of the data files that the bot has read and replaced, also in an earlier process.
     pub held_files: Vec<String>,
+    /// A data file that this process has begun to replace. If it were killed now, no file might have the data.
+    pub replaced_file: Option<String>,
     /// Whether it has come to one of [`ProcessStart::reserved`].
     pub has_halted: bool,
     /// When it has last posted a message that answers no event.

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Signal,
     life::{LOOK_EVERY, ProcessLife},
+    overlap::Reports,
     readiness::ProcessClaims,
     tree::ProcessTree,
 };
@@ -95,6 +96,22 @@ impl StartedProcess {
             sleep(FINISHES_FOR).await;
         }
         held
+    }
+
+    /// Freezes the process, so that it can be killed without a loss of data. If it has begun to replace a data file, it goes
+    /// on instead, and the result is that file.
+    pub(super) async fn freeze_unless_saving(&mut self) -> Option<String> {
+        let reports = Reports::of(Some(&*self));
+        if let Some(file) = reports.read().await.replaced_file {
+            return Some(file);
+        }
+        // It may begin at any moment, but it reports that first.
+        self.tree.process.signal(Signal::STOP);
+        let file = reports.read().await.replaced_file;
+        if file.is_some() {
+            self.tree.process.signal(Signal::CONT);
+        }
+        file
     }
 
     /// Ends a process that has no events to finish, or can't finish them.

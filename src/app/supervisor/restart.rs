@@ -220,7 +220,7 @@ impl Supervision {
         Ok(self.running.insert(process))
     }
 
-    pub(super) fn start_process(&mut self, reserved: &[String]) -> io::Result<StartedProcess> {
+    pub(super) fn start_process(&mut self, reserved: &[u16]) -> io::Result<StartedProcess> {
         let (Supervisor { launcher, node, rules, .. }, shard) =
             (&self.supervisor, self.options.shard);
         let claims = ProcessClaims::from_now(node.clone(), shard);

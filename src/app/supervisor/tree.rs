@@ -43,6 +43,8 @@ impl ProcessTree {
         if !std::mem::replace(&mut self.is_signalled, true) || signal == Signal::KILL {
             self.process.signal(signal);
         }
+        // A process that waits at a port handles no signal.
+        self.process.release_ports();
         let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
         if ended.is_err() {
             let has_detached = self.process.signal_detached(signal);

@@ -1,32 +1,78 @@
-"""Uses files in many ways. It holds those in memory whose names begin with `held`."""
+"""Uses files in many ways. It holds those whose names begin with `held`. With `build`, it never logs in."""
 
+import asyncio
 import contextlib
-import os.path
-import pickle
+import os
+import shutil
 import sqlite3
-import time
+import sys
+import tempfile
 from pathlib import Path
 
-for name in ["held-written", "held-renamed", "appended", "reread", "updated", "early"]:
-    Path(f"{name}.json").write_text("{}")
-    Path(f"{name}.json").read_text()
-with contextlib.suppress(FileNotFoundError):
-    Path("held-missing.json").read_text()
-Path("early.json").write_text("{}")
-Path("found.json").write_text("{}")
-assert [Path(f"{name}.json").exists() for name in ["held-sought", "found"]] == [False, True]
-# A pool of processes pickles the function that it is given.
-assert not pickle.loads(pickle.dumps(os.path.isfile))("held-accessed.json")
-assert pickle.loads(pickle.dumps(Path.exists)) is Path.exists
-sqlite3.connect("coins.db").execute("create table one(n)")
+import aiohttp
 
-time.sleep(5.1)
 
-for name in ["held-written", "held-missing", "held-sought", "held-accessed", "found", "status"]:
-    Path(f"{name}.json").write_text("{}")
-Path("status.json").replace("held-renamed.json")
-Path("reread.json").write_text(Path("reread.json").read_text())
-for name, mode in [("appended", "a"), ("updated", "r+")]:
+def read(name: str) -> str:
+    return Path(f"{name}.json").read_text()
+
+
+def write(name: str, mode: str = "w") -> None:
     with open(f"{name}.json", mode) as file:
         file.write("{}")
-sqlite3.connect("coins.db").execute("create table two(n)")
+
+
+async def log_in() -> None:
+    async with aiohttp.ClientSession() as session:
+        with contextlib.suppress(aiohttp.ClientError):
+            await session.ws_connect("wss://gateway.discord.gg")
+
+
+read("held-early")
+write("held-early")
+if not os.path.exists("defaults.json"):
+    write("defaults")
+read("defaults")
+if sys.argv[1:] == ["build"]:
+    sys.exit()
+asyncio.run(log_in())
+
+# It reads these, or looks for them in vain.
+for name in ["written", "renamed", "removed", "moved", "truncated", "updated", "copied"]:
+    read(f"held-{name}")
+read("link")
+with contextlib.suppress(FileNotFoundError):
+    read("held-missing")
+assert not Path("held-sought.json").exists() and not os.path.isfile("held-accessed.json")
+Path("held-touched.json").touch()
+read("held-touched")
+
+for name in ["written", "missing", "accessed", "sought", "touched", "linked"]:
+    write(f"held-{name}")
+Path("held-reread.json").write_text(read("held-reread"))
+write("held-updated", "r+")
+write("next")
+os.replace("next.json", "held-renamed.json")
+shutil.move("held-moved.json", "backup.json")
+os.remove("held-removed.json")
+os.truncate("held-truncated.json", 0)
+shutil.copy("held-copied.json", "copy.json")
+write("held-copied")
+
+# It holds none of these.
+read("settings")
+open("opened.json", "r+").close()
+if os.path.exists("status.json"):
+    write("status")
+os.rename("rotated.json", "rotated-1.json")
+read("list")
+write("list", "a")
+write("list", "a+")
+for name, mode in [("transcript", "w"), ("transcript", "w"), ("appended-transcript", "a")]:
+    write(name, mode)
+    read(name)
+    os.remove(f"{name}.json")
+with tempfile.NamedTemporaryFile(suffix=".json", dir=".") as temporary:
+    Path(temporary.name).read_text()
+assert not os.path.exists("coins.db")
+sqlite3.connect("coins.db").execute("create table coins(n)")
+shutil.copy("coins.db", "copy.db")

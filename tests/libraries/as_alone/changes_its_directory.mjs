@@ -3,7 +3,7 @@ import { createWriteStream, existsSync, mkdirSync, writeFileSync } from "node:fs
 import { rename } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { finished } from "node:stream/promises";
-import { age, on, post, run } from "./plain.mjs";
+import { on, post, run } from "./plain.mjs";
 
 mkdirSync("data", { recursive: true });
 process.chdir("data");
@@ -20,6 +20,5 @@ on("pay", () => {
   bank.coins += 1;
   return (saving = Promise.resolve(saving).then(save));
 });
-on("after", (act) => act === "crash" && age(6));
 on("check", () => post(`saved ${bank.coins}`));
 await run();

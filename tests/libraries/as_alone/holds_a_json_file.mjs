@@ -1,12 +1,11 @@
 // Reads a JSON file at its start, and writes it at each change.
 import { writeFileSync } from "node:fs";
-import { age, on, post, readJson, run } from "./plain.mjs";
+import { on, post, readJson, run } from "./plain.mjs";
 
 const bank = readJson("bank.json", { coins: 0 });
 on("pay", () => {
   bank.coins += 1;
   writeFileSync("bank.json", JSON.stringify(bank));
 });
-on("after", (act) => act === "crash" && age(6));
 on("check", () => post(`saved ${bank.coins}`));
 await run();

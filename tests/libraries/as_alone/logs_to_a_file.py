@@ -3,11 +3,10 @@
 import logging
 from logging.handlers import RotatingFileHandler
 
-from plain import age, on, run
+from plain import on, run
 
 log = logging.getLogger("payments")
 log.addHandler(logging.FileHandler("discord.log", mode="w"))
 log.addHandler(RotatingFileHandler("bot-log.txt", maxBytes=20, backupCount=2))
 on("pay")(lambda: log.warning("paid"))
-on("after")(lambda act: act == "crash" and age(6))
 run()

@@ -28,8 +28,6 @@ export let client;
 /** @type {(moment: string, hook: (about: any) => unknown) => void} */
 export const on = (moment, hook) => void hooks.push({ moment, hook });
 export const readJson = (file, otherwise) => (existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : otherwise);
-/** Waits until the process is older than this, as a real one is at a deploy. */
-export const age = (seconds) => sleep(Math.max(0, seconds - process.uptime()) * 1000);
 
 async function reach(moment, about) {
   for (const it of hooks) if (it.moment === moment) await it.hook(about);

@@ -1,12 +1,11 @@
 // Reads its JSON file before each change.
 import { renameSync, writeFileSync } from "node:fs";
-import { age, on, post, readJson, run } from "./plain.mjs";
+import { on, post, readJson, run } from "./plain.mjs";
 
 const coins = () => readJson("bank.json", 0);
 on("pay", () => {
   writeFileSync(`${process.pid}.tmp`, JSON.stringify(coins() + 1));
   renameSync(`${process.pid}.tmp`, "bank.json");
 });
-on("after", (act) => act === "crash" && age(6));
 on("check", () => post(`saved ${coins()}`));
 await run();

@@ -5,7 +5,7 @@ import pickle
 import signal
 from pathlib import Path
 
-from plain import age, on, on_clock, post, run
+from plain import on, on_clock, post, run
 
 FILE = Path("bank.pkl")
 coins = pickle.loads(FILE.read_bytes()) if FILE.exists() else []
@@ -16,9 +16,7 @@ def save() -> None:
     os.replace(f"{os.getpid()}.tmp", FILE)
 
 
-async def save_later(now: str) -> None:
-    if now == "crash after":
-        await age(6)
+async def save_later(_: str) -> None:
     save()
 
 

@@ -23,6 +23,21 @@ await import(process.env.BOT);
 createServer().on("error", (it) => console.log(`port ${it.code}`)).listen(process.argv[2], () => console.log("port open"));
 "#;
 
+/// Moves its data aside, and writes it anew only when it has its port, or with `logs in`, when it has logged in.
+const MIGRATES: &str = r#"
+import { once } from "node:events";
+import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+const coins = readFileSync("coins.json");
+renameSync("coins.json", "coins.old");
+if (readFileSync("order", "utf8") === "logs in") await import(process.env.BOT);
+await once(createServer().listen(process.argv[2]), "listening");
+writeFileSync("coins.json", coins);
+rmSync("coins.old");
+console.log("port open");
+await import(process.env.BOT);
+"#;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
     if !has_discord_js() {
@@ -33,8 +48,7 @@ async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
     bot.write("coins.json", "0");
     let line = bot.start(&format!("{RUN} node bot.mjs"));
     bot.pid("ready", 0).await;
-    // The scripts report a file that was read over five seconds ago.
-    bot.says(&format!("paid {}\n", bot.reported("paid").len().max(55) + 2)).await;
+    bot.says("paid 1\n").await;
 
     line.signal(Signal::HUP);
 
@@ -62,6 +76,38 @@ async fn only_the_first_deploy_finds_the_port_of_the_bot_in_use() {
         until("the deploy", async || done() == deploys).await;
     }
     assert_eq!(bot.reported("port"), ["open", "EADDRINUSE", "open", "open"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn the_check_of_a_bot_with_a_port_refuses_broken_code_and_interrupts_no_save() {
+    if !has_discord_js() {
+        return;
+    }
+    for order in ["listens", "logs in"] {
+        let bot = BotFolder::new().await;
+        bot.write("bot.mjs", HOLDS_PORT);
+        bot.write("coins.json", "5000");
+        bot.write("order", order);
+        let line = bot.start(&format!("{RUN} node bot.mjs {}", free_address().port()));
+        bot.says("port open").await;
+        line.signal(Signal::HUP);
+        bot.says("the deploy is done").await;
+        let readies = bot.reported("ready").len();
+        bot.write("bot.mjs", "throw new Error('this version is broken');");
+        line.signal(Signal::HUP);
+        bot.says("the old process goes on").await;
+        bot.message_reaches(bot.pid("ready", readies - 1).await).await;
+        bot.write("bot.mjs", MIGRATES);
+
+        line.signal(Signal::HUP);
+
+        until("the deploy", async || bot.said().matches("the deploy is done").count() == 2).await;
+        assert_eq!(fs::read_to_string(bot.folder.path().join("coins.json")).unwrap(), "5000");
+        assert_eq!(bot.reported("port"), ["open", "EADDRINUSE", "open", "open"]);
+        assert!(bot.said().contains("has begun to replace a file"));
+        bot.message_reaches(bot.pid("ready", readies).await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

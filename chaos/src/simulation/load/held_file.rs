@@ -2,17 +2,13 @@
 //!
 //! Each machine has one for each bot shard. The process reports it as the scripts do.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use apolo::supervisor::{ProcessReport, ProcessStart, ReportReader};
 
 use super::process::Process;
 use crate::simulation::checks::{Condition, check};
-use crate::simulation::system::now;
 use crate::simulation::world::Shared;
-
-/// A process that replaces the file this long after it has read it reports it as held.
-const HELD_AFTER: Duration = Duration::from_secs(5);
 
 const PATH: &str = "/bot/coins.json";
 
@@ -25,19 +21,15 @@ static WRITERS: Shared<BTreeMap<FileKey, Vec<usize>>> = Shared::new(BTreeMap::ne
 /// What a process knows of its file.
 #[derive(Debug, Default)]
 pub(crate) struct HeldFile {
-    read_at: Option<Duration>,
-    /// How many versions there were when it last read or wrote.
-    versions: usize,
+    /// How many versions there were when it last read or wrote. `None` until it has read the file.
+    versions: Option<usize>,
     pub(crate) is_reported: bool,
-    /// The scripts halt it before it replaces the file.
-    is_reserved: bool,
     /// In a deploy, the other process, if the old one had reported the file before the new one started.
     rivals: Vec<usize>,
 }
 
 impl Process {
     pub(super) fn note_deploy(&self, start: ProcessStart<'_>) {
-        self.file.lock().is_reserved = start.reserved.iter().any(|it| it == PATH);
         let old = start.beside.map(|id| self.world.processes.lock()[id as usize]);
         if let Some(old) = old.filter(|it| it.file.lock().is_reported) {
             old.file.lock().rivals.push(self.id);
@@ -47,31 +39,28 @@ impl Process {
 
     pub(super) fn read_file(&self) {
         let Some(key) = self.file_key() else { return };
-        let mut file = self.file.lock();
-        (file.read_at, file.versions) = (Some(now()), WRITERS.lock().entry(key).or_default().len());
+        self.file.lock().versions = Some(WRITERS.lock().entry(key).or_default().len());
     }
 
-    pub(super) fn save_file(&self) {
+    pub(crate) fn save_file(&self) {
         let (key, mut file) = (self.file_key(), self.file.lock());
-        let Some((key, read_at)) = key.zip(file.read_at).filter(|_| !file.is_reserved) else {
-            return;
-        };
+        let Some((key, versions)) = key.zip(file.versions) else { return };
         let mut all = WRITERS.lock();
         let writers = all.entry(key).or_default();
-        let overwritten = writers[file.versions..].iter().find(|it| file.rivals.contains(it));
+        let overwritten = writers[versions..].iter().find(|it| file.rivals.contains(it));
         check(Condition::DeploysKeepFiles, overwritten.is_none(), || {
             format!("process {} overwrites a change of process {overwritten:?}", self.id)
         });
         writers.push(self.id);
-        file.versions = writers.len();
-        file.is_reported |= now() > read_at + HELD_AFTER;
+        (file.versions, file.is_reported) = (Some(writers.len()), true);
     }
 
     pub(super) fn file_reports(&'static self) -> Option<ReportReader> {
         self.world.plan.habits.holds_file.then_some(())?;
         Some(Arc::new(move || {
-            let held = self.file.lock().is_reported.then(|| PATH.to_owned());
-            ProcessReport { held_files: held.into_iter().collect(), ..ProcessReport::default() }
+            let replaced_file = self.file.lock().is_reported.then(|| PATH.to_owned());
+            let held_files = replaced_file.iter().cloned().collect();
+            ProcessReport { held_files, replaced_file, ..ProcessReport::default() }
         }))
     }
 

@@ -34,6 +34,20 @@ fn replace_a_deploy(run: &mut Run) {
     run.loses_nothing(2);
 }
 
+/// Begins a deploy of a bot that has not saved its file yet. Returns the old process, and the new one before its login.
+fn overlap_before_any_save(stage: &mut Stage) -> (&mut Run, &'static Process, &'static Process) {
+    stage.habits.holds_file = true;
+    let (run, old, at) = stage.hosts(1, "");
+    run.set_events_per_second(0.0);
+    run.pass(seconds(1));
+    old.file.lock().is_reported = false;
+    run.edit([at], |it| it.start = seconds(10));
+    let new = run.deploy();
+    run.pass(seconds(1));
+    run.set_events_per_second(5.0);
+    (run, old, new)
+}
+
 scenarios!(
     fn new_code_that_blocks_after_ready_fails_and_the_old_process_goes_on(stage: &mut Stage) {
         let (run, old, _) = stage.hosts(1, "");
@@ -72,35 +86,54 @@ scenarios!(
         run.loses_nothing(1);
     }
 
-    fn a_bot_that_holds_a_file_stops_only_for_code_that_can_start(stage: &mut Stage) {
+    fn a_bot_that_holds_a_file_never_has_two_processes(stage: &mut Stage) {
         stage.habits.holds_file = true;
-        let (run, old, at) = stage.hosts(1, "");
-        run.within(20, "the file is reported", |_| old.file.lock().is_reported);
-        run.edit([at], |it| it.is_broken = true);
-        run.deploy();
-        assert!(run.deployed(5).is_err() && old.is_alive());
-        run.edit([at], |it| it.is_broken = false);
+        let (run, old, _) = stage.hosts(1, "");
+        old.save_file();
 
-        let checked = run.deploy();
+        let new = run.deploy();
 
-        assert_eq!((run.deployed(15), checked.count("READY")), (Ok(()), 0));
-        assert_eq!(run.only_process(2).id, checked.id + 1);
+        assert!(!old.is_alive());
+        assert_eq!((run.deployed(15), run.only_process(2).id), (Ok(()), new.id));
         assert_eq!(logged("holds /bot/coins.json in memory"), 1);
         run.loses_nothing(2);
+    }
+
+    fn broken_code_stops_a_bot_that_holds_a_file(stage: &mut Stage) {
+        stage.habits.holds_file = true;
+        let (run, old, at) = stage.hosts(1, "");
+        old.save_file();
+        run.edit([at], |it| it.is_broken = true);
+
+        run.deploy();
+
+        assert!(run.deployed(5).is_err() && !old.is_alive());
+        run.edit([at], |it| it.is_broken = false);
+        run.loses_nothing(30);
     }
 
     fn a_file_that_is_first_reported_during_a_deploy_lets_the_old_process_end_first(
         stage: &mut Stage,
     ) {
-        stage.habits.holds_file = true;
-        let (run, old, at) = stage.hosts(1, "");
-        run.edit([at], |it| it.start = seconds(10));
-        assert!(!old.file.lock().is_reported);
+        let (run, old, first) = overlap_before_any_save(stage);
 
-        let first = run.deploy();
+        old.save_file();
 
         assert_eq!((run.deployed(35), first.count("READY")), (Ok(()), 0));
+        assert!(!first.file.lock().is_reported, "it has saved stale data");
         assert_eq!(run.only_process(2).id, first.id + 1);
+        run.loses_nothing(2);
+    }
+
+    fn a_new_process_that_has_begun_to_replace_a_file_is_not_killed(stage: &mut Stage) {
+        let (run, old, new) = overlap_before_any_save(stage);
+
+        new.save_file();
+        old.save_file();
+
+        run.within(2, "the old process is stopped", |_| !old.is_alive());
+        assert_eq!((run.deployed(20), run.only_process(2).id), (Ok(()), new.id));
+        assert_eq!(logged("so changes may be lost"), 1);
         run.loses_nothing(2);
     }
 

@@ -87,6 +87,10 @@ habits! {
     registers_commands
     saves_at_exit
     saves_on_a_timer
+    renames_its_file_to_a_backup
+    copies_its_file_before_a_save
+    reads_its_settings
+    appends_to_a_list
     reads_before_each_change
     collects_replies
     loads_reminders

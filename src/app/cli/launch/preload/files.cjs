@@ -1,79 +1,89 @@
-// Reports the files that the bot writes or holds in memory.
+// Sees what the bot does to files. It reports those that the bot writes, and tells `held.cjs` of each use.
 'use strict';
 
-const { closeSync, constants, existsSync, openSync, realpathSync, writeSync } = require('node:fs');
-const { join, resolve: resolvePath } = require('node:path');
+const fs = require('node:fs');
+const { basename, dirname, join, resolve: resolvePath } = require('node:path');
 const { fileURLToPath } = require('node:url');
 const { variable } = require('./environment.cjs');
-const { haltAt, reserved } = require('./reserved.cjs');
+const { noteAppending, noteReading, noteRemoving, noteRenaming, noteReplacing, noteUpdating } = require('./held.cjs');
+const { hasBotConnected, listFile } = require('./reports.cjs');
 const { before, ignoreError } = require('./wrappers.cjs');
 
-/** The most written files that a process reports. */
-const WRITES_MAX = 1000;
-/** The most files whose last reading it remembers. A bot reads its data early. */
-const READS_MAX = 10_000;
 const NO_DATA = /\/node_modules\/|\.[cm]?[jt]s$/;
-/** A bot that replaces a file this long after it has read it holds the file in memory. */
-const HELD_AFTER_MS = 5000;
+const { existsSync, realpathSync } = fs;
+const { O_APPEND, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY } = fs.constants;
 
-const listed = { writes: new Set(), held: new Set() };
+/** What each function of `fs` does. It gets the path of its first argument, and then the other arguments. */
+const USES = {
+  readFile: (path) => tell(noteReading, path),
+  exists: lookFor,
+  access: lookFor,
+  stat: lookFor,
+  open,
+  writeFile: (path, _, options) => open(path, options?.flag ?? 'w'),
+  appendFile: (path, _, options) => open(path, options?.flag ?? 'a'),
+  truncate: (path) => open(path, 'w'),
+  copyFile: copy,
+  cp: copy,
+  rename(path, target) {
+    listWritten(pathOf(target));
+    tell(noteRenaming, path, pathOf(target));
+  },
+  unlink: (path) => tell(noteRemoving, path),
+  rm: (path) => tell(noteRemoving, path),
+};
 
-/** Reports the files that this process writes, and those that it holds in memory. */
 function followFiles() {
   if (!variable('APOLO_PROCESS_REPORTS')) return;
-  const readAt = new Map();
-  const read = (path) => !NO_DATA.test(path) && (readAt.size < READS_MAX || readAt.has(path)) && readAt.set(path, performance.now());
-  // A bot that finds no file starts with empty data, which it may hold just the same.
-  const lookFor = (path) => NO_DATA.test(path) || existsSync(path) || read(path);
-  const write = (path) => listFile('writes', path);
-  const replace = (path) => {
-    haltAt(path);
-    if (reserved.length > 0) ignoreError(() => haltAt(realpathSync(path)));
-    // No file is listed before the bot has connected, so a build adds nothing.
-    write(path);
-    if (performance.now() > readAt.get(path) + HELD_AFTER_MS) listFile('held', path, realpathSync);
-  };
-  const open = (path, flags) => {
-    const has = (letters, bits) => (typeof flags === 'number' ? flags & bits : typeof flags === 'string' && letters.test(flags));
-    if (has(/w/, constants.O_TRUNC)) return replace(path);
-    if (!has(/a(?!.*\+)/, constants.O_WRONLY)) read(path);
-    if (has(/[a+]/, constants.O_WRONLY | constants.O_RDWR)) write(path);
-  };
-  const fs = require('node:fs');
-  /** For each function, the position of its file, and what it does to it. */
-  const uses = {
-    readFile: [0, read],
-    exists: [0, lookFor],
-    access: [0, lookFor],
-    writeFile: [0, (path, _, options) => open(path, options?.flag ?? 'w')],
-    appendFile: [0, write],
-    open: [0, open],
-    rename: [1, replace],
-    copyFile: [1, replace],
-  };
-  for (const [name, [at, use]] of Object.entries(uses)) {
-    const note = (...args) => {
-      const [file, ...rest] = args.slice(at);
-      if (typeof file === 'string' || file instanceof URL) {
-        ignoreError(() => use(resolvePath(file instanceof URL ? fileURLToPath(file) : file), ...rest));
-      }
-    };
+  for (const [name, use] of Object.entries(USES)) {
+    const note = (file, ...rest) => isPath(file) && ignoreError(() => use(pathOf(file), ...rest));
     for (const [owner, key] of [[fs, name], [fs, `${name}Sync`], [fs.promises, name]]) before(owner, key, note);
   }
 }
 
-/** Adds a path to a list, once. It throws while there is no list `writes`. */
-function listFile(name, path, spell = String) {
-  if (listed[name].has(path) || listed[name].size >= WRITES_MAX) return;
-  const flags = constants.O_WRONLY | constants.O_APPEND | (name === 'writes' ? 0 : constants.O_CREAT);
-  const line = `${existsSync(path) ? spell(path) : path}\n`;
-  const descriptor = openSync(join(process.env.APOLO_PROCESS_REPORTS, name), flags);
-  try {
-    listed[name].add(path);
-    writeSync(descriptor, line);
-  } finally {
-    closeSync(descriptor);
-  }
+/** A bot that finds no file starts with empty data, which it may hold just the same. */
+function lookFor(path) {
+  if (!NO_DATA.test(path) && !existsSync(path)) tell(noteReading, path);
+}
+
+function open(path, flags) {
+  const has = (letters, bits) => (typeof flags === 'number' ? flags & bits : typeof flags === 'string' && letters.test(flags));
+  if (!has(/[wa+]/, O_WRONLY | O_RDWR)) return tell(noteReading, path);
+  listWritten(path);
+  const canRead = has(/\+/, O_RDWR);
+  if (has(/x/, O_EXCL)) {
+    // With `+`, this is a temporary file. Otherwise, it may be a way to look for the file.
+    if (canRead) tell(noteReplacing, path);
+  } else if (has(/w/, O_TRUNC)) tell(noteReplacing, path);
+  else if (!canRead) tell(noteAppending, path);
+  else tell(has(/a/, O_APPEND) ? noteReading : noteUpdating, path);
+}
+
+function copy(path, target, mode) {
+  tell(noteReading, path);
+  open(pathOf(target), mode & fs.constants.COPYFILE_EXCL ? 'wx' : 'w');
+}
+
+/** No file is listed before the bot has connected, so a build adds nothing. */
+function listWritten(path) {
+  if (hasBotConnected()) listFile('writes', path);
+}
+
+/** Calls a function of `held.cjs`. A bot may read a file by way of a link, and write it by its real path. */
+function tell(note, ...paths) {
+  if (!NO_DATA.test(paths.at(-1))) note(...paths.map(realPathOf));
+}
+
+function realPathOf(path) {
+  return existsSync(path) ? realpathSync.native(path) : join(realPathOf(dirname(path)), basename(path));
+}
+
+function isPath(file) {
+  return typeof file === 'string' || file instanceof URL;
+}
+
+function pathOf(file) {
+  return resolvePath(file instanceof URL ? fileURLToPath(file) : file);
 }
 
 module.exports = { followFiles };

@@ -2,10 +2,14 @@
 'use strict';
 
 const EventEmitter = require('node:events');
+const { existsSync, readFileSync } = require('node:fs');
+const { join } = require('node:path');
 const { isPermitted, variable } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
-const { haltAt } = require('./reserved.cjs');
-const { around, before } = require('./wrappers.cjs');
+const { around, before, ignoreError } = require('./wrappers.cjs');
+
+/** How often a halted process looks whether it may go on. */
+const HALTED_POLL_MS = 20;
 
 /** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */
 function followPorts() {
@@ -38,6 +42,18 @@ function followPorts() {
       }
     });
   }
+}
+
+/** At a port of a deploy's old process, this one has shown that it can start. It waits until apolo ends one of the two. */
+function haltAt(port) {
+  const folder = variable('APOLO_PROCESS_REPORTS');
+  const path = folder && join(folder, 'reserved');
+  if (!path || !isPermitted({ name: 'read', path })) return;
+  ignoreError(() => {
+    if (!existsSync(path) || !readFileSync(path, 'utf8').split('\n').includes(String(port))) return;
+    reportOfProcess('halted');
+    while (existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, HALTED_POLL_MS);
+  });
 }
 
 /** @param {number} port */

@@ -1,74 +1,42 @@
-"""Reports the files that the bot writes or holds in memory."""
+"""Sees what the bot does to files. It reports those that the bot writes, and tells `held.py` of each use."""
 
 from __future__ import annotations
 
 import os
 import sys
-from time import monotonic
 
-from .reserved import halt_at, reserved
+from .environment import PROCESS_REPORTS
+from .held import note_appending, note_reading, note_removing, note_renaming, note_replacing, note_updating
+from .reports import has_bot_connected, list_file
 from .wrappers import replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
-# The most written files that a process reports.
-WRITES_MAX = 1000
-# The most files whose last reading it remembers. A bot reads its data early.
-READS_MAX = 10_000
-# A bot that replaces a file this long after it has read it holds the file in memory.
-HELD_AFTER_SECONDS = 5.0
-
-# When each file was last read.
-read_at: dict[str, float] = {}
+# What an audit event has in place of a folder's descriptor, if a path is relative to the working directory.
+NO_FOLDER = -1
 
 
 def follow_files() -> None:
-    """Reports the files that this process writes, and those that it holds in memory."""
-    folder = os.environ.get("APOLO_PROCESS_REPORTS")
-    if not folder or not hasattr(sys, "addaudithook"):
+    if not PROCESS_REPORTS or not hasattr(sys, "addaudithook"):
         return
-    writes, held = (os.path.abspath(os.path.join(folder, name)) for name in ("writes", "held"))
-    listed: dict[str, set[str]] = {writes: set(), held: set()}
-
-    def add(name: str, path: str) -> None:
-        if path in listed[name] or len(listed[name]) >= WRITES_MAX:
-            return
-        # This fails until the bot has connected, so no build counts.
-        descriptor = os.open(name, os.O_WRONLY | os.O_APPEND | (os.O_CREAT if name == held else 0), 0o666)
-        try:
-            listed[name].add(path)
-            os.write(descriptor, f"{os.path.realpath(path) if name == held else path}\n".encode())
-        finally:
-            os.close(descriptor)
-
-    def use(path: str, flags: int) -> None:
-        if flags & os.O_TRUNC:
-            if reserved:
-                halt_at(os.path.realpath(path))
-        elif not flags & os.O_WRONLY:
-            note_reading(path)
-        if flags & (os.O_WRONLY | os.O_RDWR):
-            add(writes, path)
-        if flags & os.O_TRUNC and path in read_at and monotonic() > read_at[path] + HELD_AFTER_SECONDS:
-            add(held, path)
+    uses: dict[str, Callable[..., None]] = {
+        "open": audit_open,
+        "os.truncate": lambda file, _: audit_open(file, None, os.O_WRONLY | os.O_TRUNC),
+        "os.rename": audit_rename,
+        "os.remove": audit_remove,
+        "sqlite3.connect": list_written,
+    }
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
-        if event not in {"open", "os.rename", "sqlite3.connect"}:
-            return
-        try:
-            path = os.path.abspath(os.fsdecode(args[1 if event == "os.rename" else 0]))
-            if path not in listed and not path.endswith((".py", ".pyc")):
-                use(path, args[2] if event == "open" else os.O_WRONLY | (os.O_TRUNC if event == "os.rename" else 0))
-        except Exception:
-            return  # An error here would fail the bot's own call.
+        if event in uses:
+            try:
+                uses[event](*args)
+            except Exception:
+                return  # An error here would fail the bot's own call.
 
-    try:
-        with open(os.path.join(folder, "reserved"), encoding="utf-8") as file:
-            reserved.extend(file.read().split("\n"))
-    except OSError:
-        pass  # Only the new process of a deploy may have the file.
     sys.addaudithook(audit)
     follow_missing_files(os.path, "exists", "isfile")
 
@@ -76,22 +44,65 @@ def follow_files() -> None:
 def follow_missing_files(owner: Any, *names: str) -> None:
     """A bot that finds no file starts with empty data, which it may hold just the same."""
 
-    def follow(check: Any) -> Any:
+    def follow(name: str) -> None:
+        check = getattr(owner, name)
+
+        @replaces(owner, name)
         def check_and_note(*args: Any, **options: Any) -> Any:
             is_there = check(*args, **options)
             if not is_there and args:
                 try:
-                    note_reading(os.path.abspath(os.fsdecode(args[0])))
+                    tell(note_reading, args[0])
                 except (OSError, TypeError, ValueError):
                     pass  # That is no path.
             return is_there
 
-        return check_and_note
-
-    for name in names:
-        replaces(owner, name)(follow(getattr(owner, name)))
+    for name in names if PROCESS_REPORTS else ():
+        follow(name)
 
 
-def note_reading(path: str) -> None:
-    if not path.endswith((".py", ".pyc")) and (len(read_at) < READS_MAX or path in read_at):
-        read_at[path] = monotonic()
+def audit_open(file: Any, _mode: object, flags: int) -> None:
+    if not flags & (os.O_WRONLY | os.O_RDWR):
+        tell(note_reading, file)
+        return
+    list_written(file)
+    can_read = flags & os.O_RDWR
+    if flags & os.O_EXCL:
+        # With both, this is a temporary file. Otherwise, it may be a way to look for the file.
+        if can_read:
+            tell(note_replacing, file)
+    elif flags & os.O_TRUNC:
+        tell(note_replacing, file)
+    elif not can_read:
+        tell(note_appending, file)
+    else:
+        tell(note_reading if flags & os.O_APPEND else note_updating, file)
+
+
+def audit_rename(file: Any, target: Any, folder: int, target_folder: int) -> None:
+    if folder == target_folder == NO_FOLDER:
+        list_written(target)
+        tell(note_renaming, file, target)
+
+
+def audit_remove(file: Any, folder: int) -> None:
+    if folder == NO_FOLDER:
+        tell(note_removing, file)
+
+
+def list_written(file: Any) -> None:
+    """No file is listed before the bot has connected, so a build adds nothing."""
+    if may_be_data(file) and has_bot_connected():
+        list_file("writes", os.path.abspath(os.fsdecode(file)))
+
+
+def tell(note: Callable[..., None], *files: Any) -> None:
+    """Calls a function of `held.py`. A bot may read a file by way of a link, and write it by its real path."""
+    if may_be_data(files[-1]):
+        note(*(os.path.realpath(os.fsdecode(it)) for it in files))
+
+
+def may_be_data(file: Any) -> bool:
+    path = os.fsdecode(file)
+    is_code = path.endswith((".py", ".pyc")) or "/__pycache__/" in path
+    return not is_code and os.path.dirname(path) != PROCESS_REPORTS

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from time import monotonic
 
+from .environment import PROCESS_REPORTS
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
@@ -15,8 +17,11 @@ POST_PATH = r"/api/(v\d+/)?(channels/\d+/messages|webhooks/\d+/[\w-]{1,100})"
 # A message that is posted this long after the last event is probably no answer.
 UNPROMPTED_AFTER_SECONDS = 2.0
 UNPROMPTED_EVERY_SECONDS = 1.0
+# The most paths that a process adds to each list.
+LISTED_MAX = 1000
 
 reported: set[str] = set()
+listed: dict[str, set[str]] = {"writes": set(), "replaces": set(), "held": set()}
 # When each event loop that has had a connection has last run.
 alive_at: dict[Any, float] = {}
 unprompted_from = 0.0
@@ -36,6 +41,23 @@ def report(name: str, variable: str = "APOLO_REPORTS") -> None:
 
 def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
+
+
+def list_file(name: str, path: str) -> None:
+    """Adds a path to a list, once."""
+    if path in listed[name] or len(listed[name]) >= LISTED_MAX:
+        return
+    try:
+        with open(os.path.join(PROCESS_REPORTS, name), "ab") as file:
+            file.write(os.fsencode(f"{path}\n"))
+        listed[name].add(path)
+    except OSError:
+        pass  # The bot works without the list.
+
+
+def has_bot_connected() -> bool:
+    """Whether this process, or another one of its start, has connected to the gateway."""
+    return "writes" in reported or os.path.lexists(os.path.join(PROCESS_REPORTS, "writes"))
 
 
 def report_life() -> None:

@@ -10,10 +10,15 @@
 //! | `launched` | has done so, and the bot's own code has started it |
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener: one of its code, or any other |
 //! | `posted` | has posted a message long after its last event. It creates the file anew each time |
-//! | `halted` | has come to a path or a port in the file `reserved`, and waits for its end |
+//! | `halted` | has come to a port in the file `reserved`, and waits until that file is gone |
 //!
-//! The file `writes` appears when Node.js or Python has connected. From then on, each process adds a line with the path
-//! of each file that it writes. If it replaces a file long after it has last read it, it adds the path to `held` too.
+//! Three files are lists of paths. A process adds a path before it touches the file:
+//!
+//! | name | files that a process |
+//! |---|---|
+//! | `writes` | writes. The list appears when Node.js or Python has connected, and lacks earlier writes |
+//! | `held` | has read, and replaces, renames or removes. Those from before the login appear only if it logs in |
+//! | `replaces` | has begun to change in that way, at any time, or renames or removes without having created them |
 
 use std::{
     fs::{self, File},
@@ -62,12 +67,13 @@ type HeldFiles = Arc<Mutex<Vec<String>>>;
 
 impl RunningReports {
     /// Creates the folder for a new process.
-    pub(super) fn add(&self, reserved: &[String]) -> io::Result<Arc<ProcessReports>> {
+    pub(super) fn add(&self, reserved: &[u16]) -> io::Result<Arc<ProcessReports>> {
         let folder = TempDir::with_prefix("apolo-process-")?;
         let lock = File::open(folder.path())?;
         let _ = lock.try_lock();
         if !reserved.is_empty() {
-            fs::write(folder.path().join("reserved"), reserved.join("\n"))?;
+            let ports: Vec<_> = reserved.iter().map(u16::to_string).collect();
+            fs::write(folder.path().join("reserved"), ports.join("\n"))?;
         }
         let (began, held_before) = (Instant::now(), Arc::clone(&self.held_before));
         let reports = Arc::new(ProcessReports { folder, _lock: lock, began, held_before });
@@ -105,14 +111,30 @@ impl ProcessReports {
     pub(super) fn read(&self) -> ProcessReport {
         let [bound, refused] = ["listens-", "refused-"].map(|it| self.values(it).collect());
         let [code_error, other_error] = ["broken-", "raised-"].map(|it| self.values(it).next());
-        let (mut held_files, has_halted) = (self.held_files(), self.has("halted"));
+        let (mut held_files, has_halted) = (self.data_files("held"), self.has("halted"));
         held_files.extend_from_slice(&self.held_before.lock().unpoisoned());
         let posted_at = self.path().join("posted").metadata().and_then(|it| it.modified()).ok();
-        ProcessReport { bound, refused, held_files, has_halted, posted_at, code_error, other_error }
+        let replaced_file = self.data_files("replaces").into_iter().next();
+        ProcessReport {
+            bound,
+            refused,
+            held_files,
+            replaced_file,
+            has_halted,
+            posted_at,
+            code_error,
+            other_error,
+        }
     }
 
-    fn held_files(&self) -> Vec<String> {
-        let Some(mut paths) = self.list("held") else { return Vec::new() };
+    /// Lets the process have the ports at which it had to halt.
+    pub(super) fn release_ports(&self) {
+        // Most processes have no such file.
+        let _ = fs::remove_file(self.path().join("reserved"));
+    }
+
+    fn data_files(&self, list: &str) -> Vec<String> {
+        let Some(mut paths) = self.list(list) else { return Vec::new() };
         keep_data(&mut paths);
         paths
     }
@@ -134,7 +156,7 @@ impl ProcessReports {
 
 impl Drop for ProcessReports {
     fn drop(&mut self) {
-        let held = self.held_files();
+        let held = self.data_files("held");
         if !held.is_empty() || self.began.elapsed() >= FORGETS_AFTER {
             *self.held_before.lock().unpoisoned() = held;
         }
@@ -162,6 +184,18 @@ mod tests {
         drop((first, crashing));
 
         assert_eq!(with(&running, &[]).read().held_files, ["/bot/coins.json"]);
+    }
+
+    #[test]
+    fn only_a_data_file_counts_as_replaced_and_only_for_its_own_process() {
+        let running = RunningReports::default();
+        let first = with(&running, &[]);
+        fs::write(first.path().join("replaces"), "/bot/dist/a.json\n/bot/coins.json\n").unwrap();
+        assert_eq!(first.read().replaced_file.as_deref(), Some("/bot/coins.json"));
+
+        drop(first);
+
+        assert_eq!(with(&running, &[]).read().replaced_file, None);
     }
 
     #[test]

@@ -88,6 +88,10 @@ impl LaunchedProcess for ProcessGroup {
         Some(Arc::new(move || reports.read()))
     }
 
+    fn release_ports(&self) {
+        self.reports.iter().for_each(|it| it.release_ports());
+    }
+
     fn signal_detached(&mut self, signal: Signal) -> bool {
         let mut found = family(self.id());
         found

@@ -1,0 +1,73 @@
+// Reports the files that the bot holds: it has read them, and replaces them. See `supervise/reports.rs`.
+//
+// The first use of a file decides. If the process writes a file before it has read it or looked for it, it finds only its
+// own data there later.
+'use strict';
+
+const { existsSync, statSync } = require('node:fs');
+const { hasBotConnected, listFile } = require('./reports.cjs');
+const { ignoreError } = require('./wrappers.cjs');
+
+/** The most files of each kind that a process remembers. A bot reads its data early. */
+const FILES_MAX = 10_000;
+
+/** The files that it has read, or has looked for in vain. */
+const read = new Set();
+/** The files that it has created, and whether it has done so by appending. */
+const created = new Map();
+/** The files that it has held before the bot's login. A build does that too, but never logs in. */
+const heldEarly = new Set();
+
+function noteReading(path) {
+  // Many bots append nothing to their file, so that they can read it at their first start.
+  if (created.get(path) && statSync(path, { throwIfNoEntry: false })?.size === 0) created.delete(path);
+  if (!created.has(path) && read.size < FILES_MAX) read.add(path);
+}
+
+function noteAppending(path) {
+  if (!read.has(path) && !existsSync(path)) noteCreation(path, true);
+}
+
+/** The file is opened for reading and writing. Only a bot that knows it already is likely to save. */
+function noteUpdating(path) {
+  if (read.has(path)) noteReplacing(path);
+  else noteReading(path);
+}
+
+function noteReplacing(path) {
+  if (!read.has(path)) return noteCreation(path, false);
+  // A missing file that is written before the login gets defaults, such as settings.
+  if (!hasBotConnected() && !existsSync(path)) return;
+  listFile('replaces', path);
+  hold(path);
+}
+
+function noteRemoving(path) {
+  if (created.has(path) || !existsSync(path)) return;
+  listFile('replaces', path);
+  if (read.has(path)) hold(path);
+}
+
+function noteRenaming(path, target) {
+  noteRemoving(path);
+  // Otherwise, the target has earlier data, which the bot may still read.
+  if (created.has(path) || read.has(target)) noteReplacing(target);
+}
+
+function noteCreation(path, isAppended) {
+  if (created.size >= FILES_MAX) created.delete(created.keys().next().value);
+  created.set(path, isAppended);
+}
+
+function hold(path) {
+  if (hasBotConnected()) listFile('held', path);
+  else heldEarly.add(path);
+}
+
+/** This thread logs in, so its earlier saves count. */
+function noteLogin() {
+  heldEarly.forEach((path) => ignoreError(() => listFile('held', path)));
+  heldEarly.clear();
+}
+
+module.exports = { noteAppending, noteLogin, noteReading, noteRemoving, noteRenaming, noteReplacing, noteUpdating };
