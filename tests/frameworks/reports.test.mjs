@@ -19,7 +19,7 @@ const rare = (...cases) => (process.env.ALL_CASES ? cases : []);
 const node = process.execPath;
 const JS = [node, 'answers.mjs'];
 const PYTHON = [here('../libraries/.venv/bin/python'), 'answers.py'];
-const [HEARTBEAT, IDENTIFY, RESUME, RECONNECT, READY_REPORT] = [1, 2, 6, 7, 100];
+const [DISPATCH, HEARTBEAT, IDENTIFY, RESUME, RECONNECT, READY_REPORT] = [0, 1, 2, 6, 7, 100];
 const WAIT_MS_MAX = 60_000;
 
 /** `run` gives the tests a network of their own, so all ports are free. */
@@ -140,6 +140,33 @@ describe("a bot's process", { concurrency: 3 }, () => {
       assert.deepEqual(readdirSync(cwd).filter((it) => /^(broken|raised)-/.test(it)), [report]);
       await until(() => output().includes('Error'));
       assert.doesNotMatch(output(), /sitecustomize/);
+    });
+  }
+
+  for (const [file, report, faults] of [
+    ['failing.mjs', 'broken-MODULE_NOT_FOUND', ['unawaited', 'late', 'start']],
+    ['failing.mjs', 'broken-ReferenceError', ['timer']],
+    ['failing.py', 'broken-ModuleNotFoundError', ['late', 'gather', 'start', 'hikari-late']],
+  ]) {
+    for (const fault of faults) {
+      it(`reports ${report} of work that it does not await, with ${file} ${fault}`, async (test) => {
+        const { until, cwd } = await start(test, [file.endsWith('py') ? PYTHON[0] : node, here(`bots/${file}`), fault]);
+
+        await until(() => readdirSync(cwd).includes(report));
+      });
+    }
+  }
+
+  for (const [program, file] of [[node, 'failing.mjs'], [PYTHON[0], 'failing.py']]) {
+    it(`reports neither an error that it catches nor one of an event's handler, with ${file}`, async (test) => {
+      const { sockets, until, cwd, output } = await start(test, [program, here(`bots/${file}`), 'handler']);
+      await until(() => sockets[0]?.times[READY_REPORT]);
+
+      sockets[0].say(DISPATCH, {}, 'CUE');
+
+      await until(() => /^failed$/m.test(output()));
+      assert.match(output(), /no_such_module/);
+      assert.deepEqual(readdirSync(cwd).filter((it) => /^(broken|raised)-/.test(it)), []);
     });
   }
 

@@ -55,7 +55,9 @@ pub(crate) enum DeployError {
     Disconnected,
     #[error("the new process has disconnected before it got ready")]
     NeverReady,
-    #[error("a ready listener of the new process has failed with {0}")]
+    #[error(
+        "a ready listener of the new process has failed with {0}, or other work of its start has"
+    )]
     BrokenListener(String),
     #[error("{0}; it has found a port in use, so it may need `--deploy stop-first`")]
     BesideOld(Box<Self>),
@@ -448,7 +450,10 @@ pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployErr
     over.map_err(|_| DeployError::Late)?.map_err(DeployError::EndedOnTrial)?;
     let ProcessReport { code_error, other_error, .. } = reports.read().await;
     if let Some(error) = code_error.or(other_error) {
-        warn!(error, "a ready listener of the bot has failed; the bot's own output may say why");
+        warn!(
+            error,
+            "a ready listener of the bot has failed, or other work of its start; the bot's own output may say why"
+        );
     }
     new.has_passed = was_ready && new.claims.is_ready();
     if is_gone(&new.claims) { Err(DeployError::Disconnected) } else { Ok(()) }

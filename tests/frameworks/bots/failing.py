@@ -1,14 +1,27 @@
-"""A bot whose ready listener fails as the argument says."""
+"""A bot whose ready listener fails as the argument says, or with `start` and `handler`, other work."""
 
+import asyncio
+import contextlib
 import os
 import sys
 from pathlib import Path
 
-if sys.argv[1] == "hikari":
+kept: list[asyncio.Task[None]] = []
+
+
+async def load(seconds: float = 0) -> None:
+    await asyncio.sleep(seconds)
+    __import__("no_such_module")
+
+
+if sys.argv[1].startswith("hikari"):
     import hikari
 
     async def on_started(_):
-        __import__("no_such_module")
+        if sys.argv[1] == "hikari-late":
+            kept.append(asyncio.create_task(load(0.5)))
+        else:
+            await load()
 
     bot = hikari.GatewayBot(os.environ["BOTS_OWN_TOKEN"], banner=None)
     bot.subscribe(hikari.StartedEvent, on_started)
@@ -20,11 +33,32 @@ else:
     bot = commands.Bot("!", intents=discord.Intents.none(), guild_ready_timeout=0.1)
 
     @bot.event
-    async def on_ready():
-        if sys.argv[1] == "cog":
-            Path("cog.py").write_text("import no_such_module")
-            sys.path.append(".")
-            await bot.load_extension("cog")
-        await bot.get_channel(1).send("online")
+    async def setup_hook() -> None:
+        if sys.argv[1] == "start":
+            asyncio.create_task(load())
+
+    @bot.event
+    async def on_ready() -> None:
+        match sys.argv[1]:
+            case "cog":
+                Path("cog.py").write_text("import no_such_module")
+                sys.path.append(".")
+                await bot.load_extension("cog")
+            case "channel":
+                await bot.get_channel(1).send("online")
+            case "late":
+                kept.append(asyncio.create_task(load(0.5)))
+            case "gather":
+                asyncio.gather(load(), load())
+            case "handler":
+                with contextlib.suppress(ImportError):
+                    await asyncio.wait_for(asyncio.create_task(load()), 10)
+
+    @bot.event
+    async def on_socket_event_type(name: str) -> None:
+        if name == "CUE":
+            asyncio.create_task(load())
+            await asyncio.sleep(0.3)
+            print("failed", flush=True)
 
     bot.run(os.environ["BOTS_OWN_TOKEN"])

@@ -69,6 +69,8 @@ habits! {
     logs_in_to_post
     needs_its_members
     imports_a_cog_when_ready
+    loads_without_await
+    loads_a_cog_in_a_task
     reads_the_history
     exits_without_its_database
     is_updated_with_git_clean

@@ -8,20 +8,19 @@ const { before } = require('./wrappers.cjs');
 const CRASH_MS = 3000;
 
 let crashedAt = -Infinity;
-let uncaughtError;
 
 function announceExit(connections) {
-  const noteCrash = (error) => ([crashedAt, uncaughtError] = [performance.now(), error]);
-  process.on('uncaughtExceptionMonitor', noteCrash);
-  // A listener for this event would prevent the crash.
-  before(process, 'emit', (name, error) => name === 'unhandledRejection' && noteCrash(error));
+  watchUncaughtErrors(() => (crashedAt = performance.now()));
   const announce = () => connections.forEach((it, socket) => announceEnd(socket, it.dispatched ?? it.received));
   for (const name of ['exit', 'execve']) before(process, name, announce);
   Module.syncBuiltinESMExports();
 }
 
-function lastUncaughtError() {
-  return uncaughtError;
+/** Calls `listener` with each uncaught error and each unhandled rejection. */
+function watchUncaughtErrors(listener) {
+  process.on('uncaughtExceptionMonitor', listener);
+  // A listener for this event would prevent the crash.
+  before(process, 'emit', (name, error) => name === 'unhandledRejection' && listener(error));
 }
 
 function isCrashing() {
@@ -34,4 +33,4 @@ function announceEnd(socket, sequence) {
   socket.send(JSON.stringify({ op: 1, d: sequence, ends: true }));
 }
 
-module.exports = { announceEnd, announceExit, isCrashing, lastUncaughtError };
+module.exports = { announceEnd, announceExit, isCrashing, watchUncaughtErrors };

@@ -10,6 +10,7 @@ const { adaptEmitters } = require('./emitters.cjs');
 const { isNodeJs, node } = require('./environment.cjs');
 const { adaptEris } = require('./eris.cjs');
 const { announceExit } = require('./exits.cjs');
+const { followFailures } = require('./failures.cjs');
 const { followFiles } = require('./files.cjs');
 const { followPorts } = require('./ports.cjs');
 const { redirectGlobals, redirectHttp } = require('./redirect.cjs');
@@ -26,6 +27,7 @@ if (node) {
   adaptEmitters();
   adaptEris();
   announceExit(connections);
+  followFailures();
   passOnToChildren();
   report(`loaded/${process.pid}`);
 }

@@ -1,20 +1,17 @@
-// Tells the node when a client is ready for events, and reports an error of its ready listeners.
+// Tells the node when a client is ready for events.
 'use strict';
 
 const timers = require('node:timers');
 const { inspect, types } = require('node:util');
 const { headOf } = require('./connections.cjs');
-const { lastUncaughtError } = require('./exits.cjs');
-const { reportLife, reportOfProcess } = require('./reports.cjs');
-const { around, before, ignoreError } = require('./wrappers.cjs');
+const { followListeners, reportFailures } = require('./failures.cjs');
+const { reportLife } = require('./reports.cjs');
+const { around, before } = require('./wrappers.cjs');
 
 const READY_EVENTS = ['ready', 'clientReady'];
 /** Some ready listeners never end. */
 const READY_MS_MAX = 5000;
 const READY_POLL_MS = 10;
-const THROWN = Symbol('thrown');
-/** The errors of a ready listener that show broken code. */
-const CODE_ERROR = /^ReferenceError|MODULE_NOT_FOUND/;
 
 /** A promise for each client that is starting. No connection tells its client, so a new one waits for all of these. */
 const starts = new Set();
@@ -41,10 +38,10 @@ function watchReady(client) {
     timer ??= timers.setInterval(() => {
       if (results.some(isPending) && performance.now() < deadline) return;
       timers.clearInterval(timer);
-      results.forEach((it) => ignoreError(() => reportFailure(it)));
+      reportFailures(results);
       end();
     }, READY_POLL_MS).unref();
-    return collectResults(client, name, emit, results);
+    return followListeners(() => collectResults(client, name, emit, results));
   });
 }
 
@@ -85,9 +82,9 @@ function collectResults(emitter, name, emit, results) {
     function fn(...args) {
       restore();
       if (record?.once) emitter.removeListener(name, record.fn, undefined, true);
-      // This stays if the listener throws. To throw its error again would change the crash's report.
-      const at = results.push(THROWN) - 1;
-      return (results[at] = (record?.fn ?? listener).apply(this, args));
+      const result = (record?.fn ?? listener).apply(this, args);
+      results.push(result);
+      return result;
     }
     return record ? { fn, context: record.context } : fn;
   });
@@ -103,16 +100,6 @@ function collectResults(emitter, name, emit, results) {
 function isPending(result) {
   const options = { depth: 0, colors: false, customInspect: false };
   return types.isPromise(result) && /^[^{]*\{\s*<pending>/.test(inspect(result, options));
-}
-
-/** Reports only the type of a listener's error, because its message may hold a secret. */
-function reportFailure(result) {
-  const options = { depth: 1, colors: false, customInspect: false };
-  const rejection = types.isPromise(result) && /^[^{]*\{\s*<rejected> (.*)/s.exec(inspect(result, options))?.[1];
-  const error = result === THROWN ? inspect(lastUncaughtError(), options) : rejection;
-  if (!error) return;
-  const cause = CODE_ERROR.exec(error)?.[0];
-  reportOfProcess(cause ? `broken-${cause}` : `raised-${/^\w*Error\b/.exec(error)?.[0] ?? 'Error'}`);
 }
 
 /** Reports ready if the node asks for that. An older node would close the connection. */

@@ -5,7 +5,8 @@ from __future__ import annotations
 from time import monotonic
 
 from .environment import BOT_SHARD, PAUSE_SECONDS
-from .readiness import Readiness, connecting, with_failure_report
+from .failures import StartWork, with_failure_report
+from .readiness import Readiness, connecting
 from .reports import reported
 from .wrappers import before, replaces
 
@@ -36,10 +37,16 @@ def watch_on_ready(library: ModuleType) -> None:
         return readiness if readiness and readiness.is_starting else None
 
     try:
-        dispatch, schedule = library.Client.dispatch, library.Client._schedule_event
+        login, dispatch, schedule = library.Client.login, library.Client.dispatch, library.Client._schedule_event
         before(library.http.HTTPClient, "ws_connect", connect)
     except AttributeError:
         return
+
+    @replaces(library.Client, "login")
+    async def log_in_and_follow(*args: Any, **options: Any) -> Any:
+        # This calls the bot's `setup_hook`.
+        with StartWork(clients.setdefault(args[0].http, Readiness())):
+            return await login(*args, **options)
 
     @replaces(library.Client, "dispatch")
     def watch_and_dispatch(*args: Any, **options: Any) -> Any:
@@ -53,7 +60,8 @@ def watch_on_ready(library: ModuleType) -> None:
         readiness = args[2:3] == ("on_ready",) and starting(args[0])
         if not readiness:
             return schedule(*args, **options)
-        task = schedule(args[0], with_failure_report(args[1]), *args[2:], **options)
+        with StartWork(readiness):
+            task = schedule(args[0], with_failure_report(args[1]), *args[2:], **options)
         readiness.tasks.append(task)
         return task
 

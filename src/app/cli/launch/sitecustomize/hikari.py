@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from .environment import BUCKETS, PAUSE_SECONDS
-from .readiness import Readiness, connecting, report_failure
+from .failures import StartWork, report_failure
+from .readiness import Readiness, connecting
 from .redirect import GATEWAY_HOST
 from .wrappers import replaces
 
@@ -11,6 +12,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import ModuleType
     from typing import Any
+
+START_EVENTS = ("StartingEvent", "StartedEvent")
 
 
 def adapt_hikari(module: ModuleType) -> None:
@@ -50,13 +53,17 @@ def watch_started_event(module: ModuleType) -> None:
 
     @replaces(module.EventManagerBase, "dispatch")
     def dispatch_and_watch(manager: Any, event: Any, *args: Any, **options: Any) -> Any:
-        listeners = dispatch(manager, event, *args, **options)
-        readiness = connecting.get()
-        if type(event).__name__ == "StartingEvent":
+        name = type(event).__name__
+        if name == "StartingEvent":
             connecting.set(Readiness())
-        elif readiness and type(event).__name__ == "StartedEvent":
+        elif name == "ExceptionEvent" and type(event.failed_event).__name__ in START_EVENTS:
+            report_failure(event.exception)
+        readiness = connecting.get()
+        if not readiness or name not in START_EVENTS:
+            return dispatch(manager, event, *args, **options)
+        with StartWork(readiness):
+            listeners = dispatch(manager, event, *args, **options)
+        if name == "StartedEvent":
             readiness.tasks.append(listeners)
             readiness.watch_tasks()
-        elif type(event).__name__ == "ExceptionEvent" and type(event.failed_event).__name__ == "StartedEvent":
-            report_failure(event.exception)
         return listeners

@@ -1,12 +1,11 @@
-"""Knows when a client is ready for events, and reports an error of its ready listeners."""
+"""Knows when a client is ready for events."""
 
 from __future__ import annotations
 
 from contextvars import ContextVar
+from time import monotonic
 
 from .exits import is_exiting
-from .reports import report_of_process
-from .wrappers import disguise
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -16,12 +15,8 @@ if TYPE_CHECKING:
 # Some ready listeners never end.
 READY_SECONDS_MAX = 5.0
 READY_POLL_SECONDS = 0.01
-# The errors of a ready listener that show broken code. A parser's subclass of `SyntaxError` does not.
-CODE_ERRORS = {
-    *("ImportError", "ModuleNotFoundError", "ExtensionNotFound"),
-    *("SyntaxError", "IndentationError", "TabError"),
-    *("NameError", "UnboundLocalError"),
-}
+# How long errors of a start's tasks count once a client is ready. This outlasts a deploy's trial.
+FOLLOWS_SECONDS = 15.0
 
 
 class Readiness:
@@ -29,9 +24,13 @@ class Readiness:
 
     def __init__(self) -> None:
         self.is_starting = True
+        self.ready_at = 0.0
         # The tasks of the ready listeners.
         self.tasks: list[Any] = []
         self.hooks: list[Callable[[], None]] = []
+
+    def has_just_started(self) -> bool:
+        return self.is_starting or monotonic() < self.ready_at + FOLLOWS_SECONDS
 
     def watch_tasks(self) -> None:
         """Polls, because the library may create more tasks, and because the bot would see a task that waits."""
@@ -45,7 +44,7 @@ class Readiness:
             if self.tasks and loop.time() < deadline:
                 loop.call_later(READY_POLL_SECONDS, check)
             elif not is_exiting():
-                self.is_starting, self.tasks = False, []
+                self.is_starting, self.ready_at, self.tasks = False, monotonic(), []
                 while self.hooks:
                     self.hooks.pop()()
 
@@ -54,29 +53,3 @@ class Readiness:
 
 # That of the client which the present task connects. A process can have several.
 connecting: ContextVar[Readiness | None] = ContextVar("apolo", default=None)
-
-
-def with_failure_report(listener: Any) -> Any:
-    """The library catches the listener's error, and the bot may handle it."""
-
-    async def run(*args: Any, **options: Any) -> Any:
-        try:
-            return await listener(*args, **options)
-        except Exception as error:
-            report_failure(error)
-            # The bot's log should not show this function.
-            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
-            raise
-
-    disguise(run, listener)
-    return run
-
-
-def report_failure(error: BaseException) -> None:
-    """Reports only the type of a ready listener's error, because its message may hold a secret."""
-    causes = [error]
-    while causes[-1].__cause__ and causes[-1].__cause__ not in causes:
-        causes.append(causes[-1].__cause__)
-    names = [type(it).__name__ for it in causes]
-    broken = [it for it in names if it in CODE_ERRORS]
-    report_of_process(f"broken-{broken[-1]}" if broken else f"raised-{names[-1]}")

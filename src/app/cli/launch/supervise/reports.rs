@@ -8,7 +8,7 @@
 //! | `refused-PORT` | has found the port in use |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
-//! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener: one of its code, or any other |
+//! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener or other work of its start: one of its code, or any other |
 //! | `posted` | has posted a message long after its last event. It creates the file anew each time |
 //! | `halted` | has come to a port in the file `reserved`, and waits until that file is gone |
 //!
