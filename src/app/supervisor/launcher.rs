@@ -104,7 +104,7 @@ pub struct ProcessReport {
     pub has_halted: bool,
     /// When it has last posted a message that answers no event.
     pub posted_at: Option<SystemTime>,
-    /// The type of an error in a first ready listener, or in other work of its start, that shows broken code, and that of any other.
+    /// The type of an error in the work of its start that shows broken code, and that of any other.
     pub code_error: Option<String>,
     pub other_error: Option<String>,
 }
