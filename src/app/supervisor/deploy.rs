@@ -161,23 +161,30 @@ impl Supervision {
         Ok(())
     }
 
+    /// Runs the new process beside the old one, unless they are known to conflict.
     async fn start_first(
         &mut self,
         old: &Reports,
         later: &mut DeployRequests,
     ) -> Result<(), DeployError> {
         let is_auto = self.supervisor.rules.order == DeployOrder::Auto;
-        let before = old.read().await;
-        match Conflict::foreseen(&before, self.taken_port).filter(|_| is_auto) {
+        match Conflict::foreseen(&old.read().await, self.taken_port).filter(|_| is_auto) {
             Some(file @ Conflict::File(_)) => {
                 warn!("the old process {file}, so the deploy is stop-first");
-                return self.stop_first(later).await;
+                self.stop_first(later).await
             }
-            Some(port @ Conflict::Port(_)) => {
-                return self.check_and_stop_first(old, port, later).await;
-            }
-            None => {}
+            Some(port @ Conflict::Port(_)) => self.check_and_stop_first(old, port, later).await,
+            None => self.overlap(old, later).await,
         }
+    }
+
+    async fn overlap(
+        &mut self,
+        old: &Reports,
+        later: &mut DeployRequests,
+    ) -> Result<(), DeployError> {
+        let is_auto = self.supervisor.rules.order == DeployOrder::Auto;
+        let before = old.read().await;
         // 1. Start the new process, and keep the old one until the new one has passed its trial.
         let new = self.start_process(&[]).map_err(DeployError::NotStarted).map_err(old_goes_on)?;
         let overlap = Overlap { old, new: Reports::of(Some(&new)), avoids_conflicts: is_auto };

@@ -116,9 +116,9 @@ mod tests {
         let mut names = BTreeSet::new();
 
         for line in script.lines() {
-            let definition = line.strip_prefix("def ").or(line.strip_prefix("class "));
+            let definition = line.strip_prefix("def ").or_else(|| line.strip_prefix("class "));
             let is_variable = line.contains(" = ") && !line.starts_with([' ', '#']);
-            let Some(rest) = definition.or(is_variable.then_some(line)) else { continue };
+            let Some(rest) = definition.or_else(|| is_variable.then_some(line)) else { continue };
             let name = rest.split(['(', ':', ' ']).next().unwrap();
             assert!(name == "TYPE_CHECKING" || names.insert(name), "{name}");
         }
