@@ -128,6 +128,14 @@ impl CopyHost {
         self.state().awaits_trial(self.raft.id())
     }
 
+    /// Whether the copy is to replace one that may have claims, and the cluster could be told of a failure.
+    pub(crate) fn is_successor(&self, id: CopyId) -> bool {
+        let state = self.state();
+        state.copies().predecessor(id).is_some()
+            && state.claims().total().is_some()
+            && state.format() >= Format::BOT_CONTROL
+    }
+
     /// Says that the copy works, whenever the state has a doubt about this node's code.
     pub(crate) async fn confirm(&self, id: CopyId) -> Infallible {
         let me = self.raft.id();

@@ -87,7 +87,7 @@ impl WebForward {
 fn hosts(raft: &RaftHandle, transport: &Transport) -> Vec<IpAddr> {
     let state = raft.states().borrow().clone();
     let mut copies: Vec<_> =
-        state.copies().placed.values().filter(|it| it.report.is_ready).collect();
+        state.copies().placed.values().filter(|it| state.is_serving(it)).collect();
     copies.sort_by_key(|it| (it.is_stopping, it.node != raft.id()));
     let address = |node| {
         if node == raft.id() {

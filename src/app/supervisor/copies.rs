@@ -12,7 +12,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    BotEnd, BotState, CopyOptions, SupervisedBot, Supervisor, SupervisorError,
+    BotEnd, BotState, CopyOptions, CopyTrial, SupervisedBot, Supervisor, SupervisorError,
     process::FINISHES_FOR,
 };
 use crate::app::node::{CopyHost, Node};
@@ -193,12 +193,16 @@ impl CopyRunner {
                 _ = self.dismissed(id) => break,
                 () = self.may_start(id, is_trial) => {}
             }
-            let is_on_trial = is_trial && self.host.awaits_trial();
+            let trial = if is_trial && self.host.awaits_trial() {
+                Some(CopyTrial::Release)
+            } else {
+                (self.host.is_successor(id) && !self.stops_first()).then_some(CopyTrial::Move)
+            };
             // `!restart` must not take a node out of the cluster.
             let bot = self.supervisor.start(CopyOptions {
                 shard: bot_shard,
                 always_restarts: true,
-                is_on_trial,
+                trial,
             });
             let _bar;
             tokio::select! {

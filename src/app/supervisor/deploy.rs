@@ -79,6 +79,11 @@ impl DeployRequests {
         Self { channel, next: None }
     }
 
+    /// For a trial that a deploy ends by cancelling it.
+    pub(super) fn none() -> Self {
+        Self::new(mpsc::channel(1).1)
+    }
+
     /// Waits for the next one. Cancel safe.
     pub(super) async fn take(&mut self) -> DeployRequest {
         if let Some(next) = self.next.take() {
@@ -142,23 +147,6 @@ impl Supervision {
             it.lost_port = ports.first().copied();
         });
         deployed
-    }
-
-    /// Tries the first process of a new release, and ends it if it fails. The old code runs on another node.
-    pub(super) async fn try_release(
-        &mut self,
-        later: &mut DeployRequests,
-    ) -> Result<(), DeployError> {
-        let new = self.running.as_mut().ok_or(DeployError::NeverReady)?;
-        new.life.rule = self.supervisor.rules.trial;
-        if let Err(reason) = try_process(new, later, ProcessClaims::is_ready).await {
-            new.discard(matches!(reason, DeployError::Replaced)).await;
-            return Err(failed("the bot keeps its old release", reason));
-        }
-        new.life.rule = self.supervisor.rules.hangs;
-        self.options.is_on_trial = false;
-        info!("this node's release of the bot has passed its trial");
-        Ok(())
     }
 
     /// Runs the new process beside the old one, unless they are known to conflict.
@@ -321,7 +309,7 @@ impl Supervision {
         self.stop_first(later).await
     }
 
-    async fn allow_takeovers(&self) {
+    pub(super) async fn allow_takeovers(&self) {
         if let Some(node) = &self.supervisor.node {
             node.allow_takeovers().await;
         }
@@ -393,7 +381,7 @@ impl Supervisor {
 }
 
 /// Waits until a new process has come this far, and has passed its trial unless it is a spare.
-async fn try_process(
+pub(super) async fn try_process(
     new: &mut StartedProcess,
     later: &mut DeployRequests,
     goal: fn(&ProcessClaims) -> bool,
@@ -496,7 +484,7 @@ fn none_goes_on(reason: DeployError) -> DeployError {
     failed("the old process has ended", reason)
 }
 
-fn failed(outcome: &str, reason: DeployError) -> DeployError {
+pub(super) fn failed(outcome: &str, reason: DeployError) -> DeployError {
     error!("the deploy has failed, and {outcome}: {reason}");
     metrics::counter!("apolo_bot_deploy_failures_total").increment(1);
     reason

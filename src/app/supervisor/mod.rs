@@ -9,9 +9,10 @@
 //! `copies` runs the copies that the cluster gives to this node, and has a `handle` for each. Behind it, `restart` starts
 //! the process again after a crash, and `deploy` replaces it. `process` watches one process: `readiness` says how far it
 //! has come, `life` decides whether it works, and `tree` ends it. `meter` measures it. `overlap` says whether a deploy
-//! may run two processes.
+//! may run two processes. `copy_trial` tries a copy that is to replace one on another node.
 
 mod copies;
+mod copy_trial;
 mod deploy;
 mod handle;
 mod launcher;
@@ -44,6 +45,7 @@ use apolo_base::config::{Config, DeployOrder, Origin};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
 use apolo_consensus::state::copies::{HostCode, HostFindings};
+use copy_trial::CopyTrial;
 use life::HangRule;
 
 /// Starts copies of a bot.
@@ -94,8 +96,8 @@ pub(crate) struct CopyOptions {
     shard: Option<BotShard>,
     /// Whether status 0 and a command that can't be run count as crashes.
     always_restarts: bool,
-    /// Whether the copy ends unless its first process passes a trial.
-    is_on_trial: bool,
+    /// The copy ends unless it passes this.
+    trial: Option<CopyTrial>,
 }
 
 /// Why a bot or its node has ended for good.

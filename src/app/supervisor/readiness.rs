@@ -82,6 +82,18 @@ impl ProcessClaims {
         move || node.as_ref().is_some_and(|it| it.connections.has_identified(&start))
     }
 
+    /// Whether another process is connected for one of its bot shards, or waits to get that back.
+    pub(super) fn has_rival(&self) -> bool {
+        let claims = self.all();
+        let connected = claims.held().filter(|it| it.status == ClaimStatus::Connected);
+        let displaced = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
+        let displaced = displaced.map(|it| (it.node, &it.process));
+        connected.map(|it| (it.node, &it.process)).chain(displaced).any(|(node, process)| {
+            !self.is_own(node, process)
+                && self.start.shard.is_none_or(|own| own == process.bot_shard)
+        })
+    }
+
     /// Whether it waits for the end of another process.
     pub(super) fn is_spare(&self) -> bool {
         self.waits_for(ClaimRequest::Spare)

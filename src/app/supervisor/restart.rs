@@ -10,7 +10,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    BotEnd, BotState, CopyOptions, NOT_FOUND, NOT_RUNNABLE, ProcessStart, Signal, Supervisor,
+    BotEnd, BotState, CopyOptions, CopyTrial, NOT_FOUND, NOT_RUNNABLE, ProcessStart, Signal,
+    Supervisor,
     deploy::{DeployError, DeployRequests, pass_trial},
     handle::DeployRequest,
     life::{EndsInARow, ProcessLife},
@@ -124,7 +125,7 @@ impl Supervision {
 
     async fn keep_running(&mut self, requests: &mut DeployRequests) -> BotEnd {
         let mut pauses = self.pauses.clone();
-        if self.options.is_on_trial
+        if self.options.trial == Some(CopyTrial::Release)
             && let Err(reason) = Box::pin(self.try_release(requests)).await
         {
             return BotEnd::FailedTrial(reason.to_string());
@@ -149,6 +150,11 @@ impl Supervision {
 
     /// Waits for the end of the running process, or else starts one after a pause. It may be cancelled.
     async fn follow_process(&mut self) -> Option<BotEnd> {
+        if self.options.trial == Some(CopyTrial::Move)
+            && let Err(reason) = Box::pin(self.try_move()).await
+        {
+            return Some(BotEnd::FailedTrial(reason.to_string()));
+        }
         let Some(process) = &mut self.running else {
             sleep(self.ends.pause()).await;
             if let Err(error) = self.start_running() {

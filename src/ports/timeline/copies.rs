@@ -85,12 +85,15 @@ fn why_stopped(state: &State, id: CopyId, copy: &BotCopy) -> String {
     let ready =
         others.find(|(_, it)| it.report.is_ready && !it.is_stopping && it.node != copy.node);
     let ends = copy.report.ends_since_ready;
+    // Only a failed trial ends a copy that was not told to stop.
+    let has_failed = !copy.is_stopping && state.failure_of(copy.node).is_some();
     let why = match (state.nodes().get(&copy.node), ready) {
         _ if !state.is_host(copy.node) => {
             return "is given up, because its node is gone".to_owned();
         }
         _ if copy.total() != state.copies().bot_shards => "--bot-shards has changed".to_owned(),
         _ if ends > 1 => format!("it has ended {ends} times in a row"),
+        _ if has_failed => "it has failed its trial".to_owned(),
         (_, Some((_, other))) => format!("the copy on {} is ready", name(state, other.node)),
         (Some(node), _) if node.drain != Drain::No => "its node is drained or stops".to_owned(),
         _ if !copy.report.is_ready => "it is not ready".to_owned(),

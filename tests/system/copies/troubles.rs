@@ -48,6 +48,35 @@ async fn discord_py_outlasts_a_hang_a_deploy_and_its_machine() {
     outlasts_a_hang_a_deploy_and_its_machine(Library::DiscordPy).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_drain_leaves_the_working_process_while_its_successors_crash_after_ready() {
+    let Some((mut machines, at)) = cluster_with(Library::DiscordJs, &[], PATIENT).await else {
+        return;
+    };
+    until("the bot is ready", async || machines.bots(at).len() == 1).await;
+    let (old, others) = (machines.bots(at), [(at + 1) % 3, (at + 2) % 3]);
+    others.iter().for_each(|nth| give(&machines, *nth, "fragile", "2"));
+
+    machines.succeed(at, &format!("apolo drain {}", name(at)));
+
+    let has_failed = |nth: &usize| machines.nodes.log(*nth).contains("has failed its trial");
+    until("both successors fail", async || others.iter().all(has_failed)).await;
+    assert_eq!((machines.places(at).await, machines.bots(at)), (vec![at], old));
+    machines.assert_nothing_lost().await;
+    let status = || machines.succeed(at, "apolo status");
+    until("the status", async || status().contains("has ended soon after its start")).await;
+
+    // A restart lets that machine try again.
+    fs::remove_file(machines.folder(others[0]).join("fragile")).unwrap();
+    machines.stop(others[0], "TERM").await;
+    machines.nodes.run(others[0]);
+
+    until("the old process ends", async || machines.bots(at).is_empty()).await;
+    assert_eq!(machines.places(at).await, [others[0]]);
+    machines.assert_nothing_lost().await;
+}
+
 /// Deploys code with a habit on a single node. That must fail with this reason, and the old process must go on.
 async fn a_deploy_fails(habit: &str, reason: &str, meanwhile: impl AsyncFnOnce(&Machines)) {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };

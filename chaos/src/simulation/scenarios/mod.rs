@@ -20,6 +20,7 @@ mod deploys;
 mod idle;
 mod losses;
 mod members;
+mod moves;
 mod releases;
 mod reports;
 mod sessions;
@@ -65,6 +66,7 @@ pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
         idle::ALL,
         losses::ALL,
         members::ALL,
+        moves::ALL,
         releases::ALL,
         reports::ALL,
         sessions::ALL,

@@ -91,7 +91,7 @@ fn status(state: &State, copy: &BotCopy) -> CopyStatus {
         CopyStatus::Lost
     } else if copy.is_stopping || state.bot_stop().is_stopped() {
         CopyStatus::Stopping
-    } else if copy.report.is_ready && is_connected(state, copy) {
+    } else if state.is_serving(copy) && is_connected(state, copy) {
         CopyStatus::Ready
     } else if copy.report.ends_since_ready > 0 {
         CopyStatus::Crashed

@@ -2,12 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use super::progress::{CopyProgress, CopySigns, StartHistory, Verdict};
 use crate::placement::COOL_DOWN;
-use crate::state::copies::{BotCopy, CopyId, StartReason};
+use crate::state::copies::{BotCopy, Copies, CopyId, StartReason};
 use crate::state::{
     State,
     claims::{Claim, ClaimStatus},
@@ -37,6 +38,8 @@ pub struct HostMemory {
     /// The last copy of each bot shard that has failed, or was late, on each host.
     failed: BTreeMap<(NodeId, Option<BotShard>), Failure>,
     copies: BTreeMap<CopyId, CopyProgress>,
+    /// The copies at the last look.
+    seen: Arc<Copies>,
     /// When each copy was last known to work, or else began.
     well_at: BTreeMap<CopyId, Duration>,
     histories: BTreeMap<Option<BotShard>, StartHistory>,
@@ -100,9 +103,23 @@ impl HostMemory {
         self.members = seen.collect();
         self.returned.retain(|_, at| now < *at + DISCONNECTS_AFTER);
         let passed = now.saturating_sub(std::mem::replace(&mut self.now, now)).min(GAP_MAX);
+        self.note_failed_trials(state.copies());
         self.observe_copies(state, passed);
         // A restart may have mended the host.
         self.failed.retain(|(id, _), it| now < it.last_seen + AVOIDED_FOR && state.is_host(*id));
+    }
+
+    /// A successor that has ended without being told to has failed its trial. The state keeps that of a new release.
+    fn note_failed_trials(&mut self, copies: &Arc<Copies>) {
+        let before = std::mem::replace(&mut self.seen, Arc::clone(copies));
+        for (id, copy) in before.placed.iter().filter(|(id, _)| !copies.placed.contains_key(id)) {
+            let predecessor = before.predecessor(*id).and_then(|it| copies.placed.get(&it));
+            let is_given_up = predecessor.is_some_and(|it| !it.is_stopping);
+            if is_given_up && !copy.is_stopping && copy.reason != StartReason::Trial {
+                let failure = Failure { began: self.now, last_seen: self.now };
+                self.failed.insert((copy.node, copy.bot_shard), failure);
+            }
+        }
     }
 
     fn observe_copies(&mut self, state: &State, passed: Duration) {
@@ -148,7 +165,8 @@ impl HostMemory {
             let first = || CopyProgress::new(signs, history, self.failed.contains_key(&place));
             let progress = self.copies.entry(id).or_insert_with(first);
             // After a failed trial, the old process identifies again.
-            if !state.is_host(copy.node) || trial.is_some_and(|it| it > id) {
+            let may_return = state.is_displaced(copy) || trial.is_some_and(|it| it > id);
+            if !state.is_host(copy.node) || may_return {
                 progress.forget_sessions();
             }
             // A copy that stops may lose its connection, or never get ready.

@@ -3,7 +3,8 @@
 //! Promises:
 //!
 //! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
-//! - A copy that gets events is stopped only when its successor is ready, unless its host stops first.
+//! - A copy that gets events is stopped only when its successor is ready, unless its host stops first. The successor's
+//!   host says so after a trial, and ends a copy that fails it. The other hosts then try.
 //! - A lost node that returns before the successor asks for the claim keeps its copy, once that is connected.
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
@@ -174,7 +175,7 @@ impl<'a> CopyPlan<'a> {
             // The old copy was late, and the first to get ready stays. A deploy would wait for that.
             let holds_up_deploy = self.state.copies().deploying() == Some(old_id);
             if old.report.is_ready { Some(new_id) } else { holds_up_deploy.then_some(old_id) }
-        } else if self.has_claim(old) {
+        } else if self.has_claim(old) || self.state.is_displaced(old) {
             // The old copy may have ended or hung while its node was lost.
             let is_back = old.report.is_ready && !self.memory.has_just_returned(old.node);
             let is_connected = self.claims_of(old).any(|it| it == ClaimStatus::Connected);

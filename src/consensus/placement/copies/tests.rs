@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::{progress::ENDS_MAX, *};
-use crate::state::claims::{ClaimChange, ClaimCommand};
+use crate::state::claims::{ClaimChange, ClaimCommand, TakeoverPause};
 use crate::state::copies::{CopyCommand, CopyReport, HostFindings, fixtures::Hosts};
 use crate::state::{ClusterConfig, Command, ShardMove, ShardReport};
 use apolo_base::model::{ApplicationId, ShardId, ShardTotal};
@@ -111,6 +111,22 @@ impl Rig {
         for ticket in self.hosts.0.claims().held().map(|it| it.ticket).collect::<Vec<_>>() {
             self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
         }
+    }
+
+    /// The newest copy takes the claim, and its host ends it. The claim outlasts it.
+    fn fail_trial(&mut self) {
+        let (id, copy) = self.hosts.0.copies().placed.last_key_value().unwrap();
+        let (id, node) = (*id, copy.node);
+        self.hosts
+            .apply(Command::Claims(ClaimCommand::Unpause(TakeoverPause::Fallback(BotShard::ONLY))));
+        self.take_claim(node, BotShard::ONLY);
+        self.plan();
+        self.hosts.change(CopyCommand::Ended(id));
+    }
+
+    fn end_claim(&mut self) {
+        let ticket = self.hosts.0.claims().held().next().unwrap().ticket;
+        self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
     }
 
     fn drain(&mut self, node: u64, wanted: bool) {
@@ -286,6 +302,41 @@ fn a_drained_copy_stays_if_the_bot_starts_nowhere_else() {
     rig.fail_on(3);
 
     assert_eq!(rig.plan(), [1]);
+}
+
+#[test]
+fn a_drained_copy_stays_while_its_successors_fail_their_trials_and_they_try_again_later() {
+    let mut rig = Rig::new(0, false);
+    rig.drain(1, true);
+    rig.plan();
+
+    let tried = [(); 2].map(|()| {
+        rig.fail_trial();
+        let nodes = rig.plan();
+        rig.end_claim();
+        nodes
+    });
+
+    assert_eq!(tried, [vec![1, 3], vec![1]]);
+    assert_eq!([299, 1].map(|seconds| rig.wait(seconds)), [vec![1], vec![1, 2]]);
+}
+
+#[test]
+fn a_successor_serves_during_its_trial_once_it_has_its_guilds() {
+    let mut rig = Rig::new(0, false);
+    rig.drain(1, true);
+    rig.plan();
+    let serves = |Hosts(state): &Hosts| {
+        state.is_serving(state.copies().placed.values().next_back().unwrap())
+    };
+    rig.take_claim(NodeId(2), BotShard::ONLY);
+    assert!(!serves(&rig.hosts));
+
+    let ticket = rig.hosts.0.claims().held().next().unwrap().ticket;
+    rig.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::Resumable)));
+
+    assert!(serves(&rig.hosts));
+    assert_eq!(rig.wait(10), [1, 2]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub enum StartReason {
 /// What a node says about its copy.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct CopyReport {
-    /// Whether its process has its claims and its guilds.
+    /// Whether its process has its claims and its guilds, and has passed the trial that it may need.
     pub is_ready: bool,
     /// How often its process has ended by itself.
     pub restarts: u32,

@@ -29,6 +29,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use super::claims::{ClaimRequest, ClaimStatus};
 use super::{NodePresence, NodeRecord, Outcome, State};
 use apolo_base::model::{BotShard, Format, NodeId, ShardTotal};
 
@@ -63,6 +64,14 @@ impl Copies {
         all.filter(move |(other, it)| {
             *other != id && own.is_some_and(|own| own.overlaps(it.bot_shard))
         })
+    }
+
+    /// The older copy that this one is to replace, unless that has been told to stop.
+    #[must_use]
+    pub fn predecessor(&self, id: CopyId) -> Option<CopyId> {
+        let own = self.placed.get(&id)?;
+        let mut older = self.placed.range(..id).filter(|(_, it)| !it.is_stopping);
+        older.find(|(_, it)| it.bot_shard == own.bot_shard).map(|(id, _)| *id)
     }
 
     /// Whether the last deploy has yet to replace this copy's process.
@@ -174,6 +183,32 @@ impl State {
     pub fn staying_hosts(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         let nodes = self.nodes.iter().map(|(id, node)| (*id, node));
         nodes.filter(|(id, node)| node.takes_orphans() && self.is_host(*id))
+    }
+
+    /// Whether the copy's process has handed a claim over, and gets it back if the other process fails.
+    #[must_use]
+    pub fn is_displaced(&self, copy: &BotCopy) -> bool {
+        let mut there = self.claims().waiting().iter().filter(|it| it.node == copy.node);
+        there.any(|it| {
+            it.request == ClaimRequest::Fallback && copy.overlaps(Some(it.process.bot_shard))
+        })
+    }
+
+    /// Whether the copy has its guilds, and gets the events. A successor reports that only after its trial.
+    #[must_use]
+    pub fn is_serving(&self, copy: &BotCopy) -> bool {
+        let is_predecessor = |it: &BotCopy| it.bot_shard == copy.bot_shard && self.is_displaced(it);
+        let is_loaded = |bot_shard| {
+            let claim = self.claims().of(bot_shard).filter(|it| it.node == copy.node);
+            claim.is_some_and(|it| it.status == ClaimStatus::Connected && it.is_resumable)
+        };
+        let has_all = |total: ShardTotal| {
+            let all = (0..total.get()).map(|index| BotShard { total, index });
+            all.filter(|it| copy.overlaps(Some(*it))).all(is_loaded)
+        };
+        copy.report.is_ready
+            || self.copies.placed.values().any(is_predecessor)
+                && self.claims().total().is_some_and(has_all)
     }
 
     fn control_bot(&mut self, command: ControlCommand) -> Option<()> {
