@@ -18,6 +18,7 @@ mod error;
 #[doc(hidden)]
 pub mod host;
 mod intents;
+mod logins;
 mod monitors;
 mod own_bot;
 mod recover;
@@ -42,6 +43,7 @@ pub use apolo_shards::identify::limiter::identify_time;
 pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
+pub(crate) use logins::{DiscordLogins, LoginCount};
 pub(crate) use own_bot::OwnBotLink;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[doc(hidden)]
@@ -72,7 +74,7 @@ use apolo_base::model::{NodeId, SystemHealth};
 use apolo_base::telemetry::Metrics;
 use apolo_consensus::cluster::{Candidates, Resolution};
 use apolo_consensus::state::State;
-use apolo_discord::gateway::RestError;
+use apolo_discord::gateway::{DiscordRest, RestError};
 use apolo_ports::consumer::Consumers;
 use apolo_ports::http;
 use apolo_services::ipc::{Handlers, Ipc};
@@ -162,6 +164,7 @@ pub struct Node {
     upkeep: JoinHandle<()>,
     permits: JoinHandle<()>,
     token: TokenStanding,
+    discord_rest: Arc<DiscordRest>,
     /// Must be the last field, because it ends everything that still runs on these threads.
     _threads: Threads,
 }

@@ -7,7 +7,9 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::{BotOutput, LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
+use super::{
+    BotOutput, DiscordLogins, LastCall, Node, consumers::ShownPort, monitors::health::bot_name,
+};
 use apolo_base::data_dir::BOT_WAS_READY;
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
@@ -32,6 +34,7 @@ pub(crate) struct OwnBotLink {
     pub(crate) connections: SupervisedConnections,
     pub(crate) lease: OwnLease,
     pub(crate) output: BotOutput,
+    pub(crate) logins: DiscordLogins,
     states: watch::Receiver<Arc<State>>,
     raft: RaftHandle,
     jobs: Jobs,
@@ -51,6 +54,7 @@ impl Node {
             connections: self.endpoints.supervised.clone(),
             lease: self.member.lease.clone(),
             output: self.endpoints.output.clone(),
+            logins: DiscordLogins::new(Arc::clone(&self.discord_rest), self.states()),
             states: self.states(),
             raft: self.member.raft.clone(),
             jobs: self.jobs().clone(),

@@ -34,16 +34,28 @@ impl Supervision {
     /// nothing, so it is left to the usual restarts. It may be cancelled.
     pub(super) async fn try_move(&mut self) -> Result<(), DeployError> {
         let Some(new) = &mut self.running else { return Ok(()) };
-        if new.until(|it| !it.signs().lacks_all_connections).await.is_err() {
-            return Ok(());
-        }
+        let bypass = new.until_bypass();
+        let bypasses = tokio::select! {
+            biased;
+            login = new.until(|it| !it.signs().lacks_all_connections) => match login {
+                Ok(()) => false,
+                Err(_) => return Ok(()),
+            },
+            () = bypass => true,
+        };
         if !new.claims.has_rival() {
             self.end_trial();
             return Ok(());
         }
-        // The old copy may have just taken its claims back from an earlier successor.
-        self.allow_takeovers().await;
-        self.try_copy(&mut DeployRequests::none()).await.inspect_err(|reason| {
+        let tried = if bypasses {
+            new.discard(false).await;
+            Err(DeployError::Bypasses)
+        } else {
+            // The old copy may have just taken its claims back from an earlier successor.
+            self.allow_takeovers().await;
+            self.try_copy(&mut DeployRequests::none()).await
+        };
+        tried.inspect_err(|reason| {
             warn!("the bot does not move to this node, because it has failed its trial: {reason}");
             metrics::counter!("apolo_bot_crashes_total").increment(1);
         })

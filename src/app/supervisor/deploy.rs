@@ -56,6 +56,10 @@ pub(crate) enum DeployError {
     #[error("the new process has disconnected before it got ready")]
     NeverReady,
     #[error(
+        "the new process talks to Discord itself, and not to the node; start it so that it loads apolo's scripts (no `python -I` or `env -i`), or give its library the node's address: see docs/other-libraries.md"
+    )]
+    Bypasses,
+    #[error(
         "a ready listener of the new process has failed with {0}, or other work of its start has"
     )]
     BrokenListener(String),
@@ -408,6 +412,7 @@ async fn reach(
     later: &mut DeployRequests,
     goal: fn(&ProcessClaims) -> bool,
 ) -> Result<(), DeployError> {
+    let bypass = new.until_bypass();
     let reached = async {
         while !goal(&new.claims) {
             let before = new.claims.connected();
@@ -427,6 +432,7 @@ async fn reach(
         biased;
         reached = timeout(READY_WITHIN, reached) => reached.map_err(|_| DeployError::Late)?,
         () = later.any() => Err(DeployError::Replaced),
+        () = bypass => Err(DeployError::Bypasses),
     }
 }
 

@@ -1,8 +1,8 @@
 //! What the supervisor needs of a machine: to start a process, signal it, wait for its end, and read its reports.
 
 use std::{
-    fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc,
-    time::SystemTime,
+    fmt, io, net::SocketAddr, os::unix::process::ExitStatusExt as _, process::ExitStatus,
+    sync::Arc, time::SystemTime,
 };
 
 use futures_util::future::BoxFuture;
@@ -34,6 +34,11 @@ pub trait Launcher: fmt::Debug + Send + Sync {
 
     /// The TCP ports on which they listen, or without an id, any process. It may block.
     fn listening_ports(&self, _id: Option<u32>) -> Vec<u16> {
+        Vec::new()
+    }
+
+    /// The addresses to which a process and its descendants have TCP connections. It may block.
+    fn peers(&self, _id: u32) -> Vec<SocketAddr> {
         Vec::new()
     }
 

@@ -9,8 +9,10 @@
 //! `copies` runs the copies that the cluster gives to this node, and has a `handle` for each. Behind it, `restart` starts
 //! the process again after a crash, and `deploy` replaces it. `process` watches one process: `readiness` says how far it
 //! has come, `life` decides whether it works, and `tree` ends it. `meter` measures it. `overlap` says whether a deploy
-//! may run two processes. `copy_trial` tries a copy that is to replace one on another node.
+//! may run two processes. `copy_trial` tries a copy that is to replace one on another node. `bypass` notices
+//! a new process that talks to Discord itself.
 
+mod bypass;
 mod copies;
 mod copy_trial;
 mod deploy;

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Signal,
+    bypass::BypassWatch,
     life::{LOOK_EVERY, ProcessLife},
     overlap::Reports,
     readiness::ProcessClaims,
@@ -23,6 +24,7 @@ pub(super) struct StartedProcess {
     pub(super) tree: ProcessTree,
     pub(super) claims: ProcessClaims,
     pub(super) life: ProcessLife,
+    pub(super) bypass: BypassWatch,
     pub(super) has_passed: bool,
     /// Set once the process is told to end.
     pub(super) bar: Option<Arc<ClaimBar>>,
@@ -72,6 +74,11 @@ impl StartedProcess {
     /// Whether it has ever identified at the node.
     pub(super) fn has_connected(&self) -> bool {
         self.life.has_logged_in || self.claims.watch_login()()
+    }
+
+    /// Waits until it has connected to Discord's gateway instead of the node's.
+    pub(super) fn until_bypass(&self) -> impl Future<Output = ()> + use<> {
+        Box::pin(self.bypass.clone().until_found(self.claims.watch_login()))
     }
 
     /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.

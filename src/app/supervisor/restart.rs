@@ -1,6 +1,6 @@
 //! The task behind one copy of the bot: starts its process again after a crash, and stops it at the end.
 
-use std::{future::pending, io};
+use std::{future::pending, io, sync::Arc};
 
 use futures_util::future::join_all;
 use tokio::{
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     BotEnd, BotState, CopyOptions, CopyTrial, NOT_FOUND, NOT_RUNNABLE, ProcessStart, Signal,
     Supervisor,
+    bypass::BypassWatch,
     deploy::{DeployError, DeployRequests, pass_trial},
     handle::DeployRequest,
     life::{EndsInARow, ProcessLife},
@@ -237,7 +238,12 @@ impl Supervision {
         self.newest = Some(tree.process.id());
         debug!(pid = tree.process.id(), "the bot has been started");
         let life = ProcessLife::new(rules.hangs, Instant::now());
-        Ok(StartedProcess { tree, claims, life, has_passed: false, bar: None })
+        let bypass = BypassWatch {
+            launcher: Arc::clone(launcher),
+            logins: node.as_ref().map(|it| it.logins.clone()),
+            process: tree.process.id(),
+        };
+        Ok(StartedProcess { tree, claims, life, bypass, has_passed: false, bar: None })
     }
 
     async fn stop(&mut self) {

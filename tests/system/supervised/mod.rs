@@ -155,8 +155,12 @@ fn process_status(pid: Pid) -> Option<String> {
     fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).ok()
 }
 
+fn is_running(pid: Pid) -> bool {
+    process_status(pid).is_some_and(|it| !it.contains("State:\tZ"))
+}
+
 async fn has_ended(pid: Pid) {
-    until("the end", async || process_status(pid).is_none_or(|it| it.contains("State:\tZ"))).await;
+    until("the end", async || !is_running(pid)).await;
 }
 
 fn has_discord_js() -> bool {

@@ -1,8 +1,39 @@
 //! Bots without apolo's scripts, with the habits of libraries in other languages.
 
+use std::time::Duration;
+
+use apolo::simulator::RestLimits;
+use harness::until_within;
+
 use super::*;
 
 const HAS_PYTHON: &str = "python3 -I -c pass";
+
+/// A step of a build that lacks the scripts. It calls Discord's API on one connection until there is a file `built`.
+const CALLS_THE_API: &str = r#"
+import http.client, os, time, urllib.parse
+api = urllib.parse.urlsplit(os.environ["DISCORD_API"])
+connection = http.client.HTTPConnection(api.netloc)
+while not os.path.exists("built"):
+    connection.request("GET", "/api/v10/users/@me", headers={"Authorization": "Bot " + os.environ["DISCORD_TOKEN"]})
+    connection.getresponse().read()
+    time.sleep(0.5)
+"#;
+
+/// Starts a bot that reaches the node. Returns its line, its process and its command.
+async fn with_start_script(bot: &BotFolder, flags: &str) -> (ShellLine, Pid, String) {
+    let command = format!("python3 -I {} late-guilds", place("other_language.py").display());
+    bot.write("start.sh", &format!("exec {command}"));
+    let line = bot.start(&format!("$APOLO run {flags} -- sh start.sh"));
+    (line, bot.pid("ready", 0).await, command)
+}
+
+/// Deploys a start script whose child connects to Discord itself.
+fn deploy_past_the_node(bot: &BotFolder, command: &str) -> ShellLine {
+    // The pause outlasts Discord's limit of one IDENTIFY in five seconds.
+    bot.write("start.sh", &format!("sleep 6; APOLO_GATEWAY_ADDR={} {command}", bot.discord.addr()));
+    ShellLine::start(&mut bot.command("$APOLO deploy"))
+}
 
 fn with_habit(bot: &BotFolder, habit: &str) -> ShellLine {
     bot.start(&format!("{RUN} python3 -I {} {habit}", place("other_language.py").display()))
@@ -35,6 +66,66 @@ async fn the_deploy_command_says_why_such_a_bot_does_not_get_ready() {
     let _deploy = ShellLine::start(&mut again);
 
     bot.says("the bot has never connected to a node's gateway").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_deploy_ends_a_new_version_that_talks_to_discord_itself() {
+    if !works(HAS_PYTHON) {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let (_line, old, command) = with_start_script(&bot, "").await;
+
+    let mut deploy = deploy_past_the_node(&bot, &command);
+
+    let new = bot.pid("ready", 1).await;
+    until_within(Duration::from_secs(30), "its end", async || !is_running(new)).await;
+    assert_eq!(deploy.status().await, Some(1));
+    bot.says("the old process goes on: the new process talks to Discord itself").await;
+    assert!(is_running(old));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn with_stop_first_such_a_version_fails_its_deploy_and_runs_on() {
+    if !works(HAS_PYTHON) {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let (_line, _, command) = with_start_script(&bot, "--deploy stop-first").await;
+
+    let mut deploy = deploy_past_the_node(&bot, &command);
+
+    assert_eq!(deploy.status().await, Some(1));
+    bot.says("the old process has ended: the new process talks to Discord itself").await;
+    assert!(is_running(bot.pid("ready", 1).await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_slow_build_that_calls_discords_api_is_deployed() {
+    if !works(HAS_PYTHON) {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let (_line, old, command) = with_start_script(&bot, "").await;
+    bot.write("build.py", CALLS_THE_API);
+    bot.write("start.sh", &format!("python3 -I build.py && exec {command}"));
+    let looks = || {
+        let requests = bot.discord.rest_records().into_iter();
+        requests.filter(|it| it.request == "GET /gateway/bot").count()
+    };
+    // Only now are requests recorded.
+    bot.discord.set_rest_limits(Some(RestLimits::default()));
+
+    let mut deploy = ShellLine::start(&mut bot.command("$APOLO deploy"));
+    until("the node has looked for over 30 s", async || looks() >= 8).await;
+    bot.write("built", "");
+
+    assert_eq!(deploy.status().await, Some(0));
+    has_ended(old).await;
+    assert!(!bot.said().contains("another program has logged in"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,6 +28,7 @@ mod inspect;
 mod parts;
 mod scripts;
 mod silence;
+mod sockets;
 mod supervise;
 mod workplace;
 

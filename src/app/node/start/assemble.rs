@@ -162,7 +162,7 @@ impl Parts {
         };
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
         let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
-        let token = discord.token();
+        let (token, discord_rest) = (discord.token(), Arc::clone(&discord.rest));
         let gateway_url = gateway.url.clone();
         let access = DiscordAccess { gateway, permits: permits.clone(), token: token.clone() };
         // 3. Start what the shards use, and build their agent.
@@ -204,6 +204,7 @@ impl Parts {
             upkeep,
             permits: self.threads.spawn(vital("the task that gets identify permits", permits)),
             token,
+            discord_rest,
             draining: admin.draining,
             admin: admin.server,
             leave: admin.leave,

@@ -48,7 +48,7 @@ const ASK_AGAIN_MAX: (Duration, Duration) = (Duration::from_secs(60), Duration::
 /// Discord's REST API, as a node uses it.
 #[derive(Debug)]
 pub(in crate::app::node) struct DiscordApi {
-    rest: DiscordRest,
+    pub(super) rest: Arc<DiscordRest>,
     hosts: Hosts,
     wanted: WantedConfig,
     /// The cluster configuration that the operator wants, until it is committed.
@@ -83,7 +83,7 @@ const COUNTS_MAX: usize = 5;
 impl DiscordApi {
     pub(in crate::app::node) fn new(rest: DiscordRest, config: &Config, reshard: bool) -> Self {
         Self {
-            rest,
+            rest: Arc::new(rest),
             hosts: Hosts::of_api(&config.discord_api),
             wanted: WantedConfig::of(config, reshard),
             change: None,

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::row::{Row, habits_folder};
 use crate::{
     libraries::bot::place,
-    supervised::{BotFolder, ShellLine, free_ports, process_status},
+    supervised::{BotFolder, ShellLine, free_ports, is_running},
 };
 
 /// How long the process manager waits before SIGKILL. apolo waits as long.
@@ -131,8 +131,4 @@ impl Drop for Host {
     fn drop(&mut self) {
         self.signal_all(Signal::KILL);
     }
-}
-
-pub(super) fn is_running(pid: Pid) -> bool {
-    process_status(pid).is_some_and(|it| !it.contains("State:\tZ"))
 }

@@ -98,6 +98,7 @@ habits! {
     loads_reminders
     fetches_members_when_ready
     logs_to_a_file
+    loses_the_scripts
     has_a_worker_process
     logs_in_again
     watches_its_connection

@@ -17,12 +17,12 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    host::{Host, Way, is_running},
+    host::{Host, Way},
     row::Row,
     users::Users,
     verdict::Outcome,
 };
-use crate::supervised::ShellLine;
+use crate::supervised::{ShellLine, is_running};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 

@@ -1,9 +1,10 @@
 //! Reads from Linux's `/proc` which processes a start of the bot has, and what they use. Other systems show none.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, net::SocketAddr};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::app::cli::launch::sockets;
 use crate::app::supervisor::ProcessUsage;
 
 /// Linux shows times in these ticks on all common architectures.
@@ -108,22 +109,27 @@ pub(super) fn usage(session: u32) -> Option<ProcessUsage> {
 
 /// The TCP ports on which a session's family listens, or else any process.
 pub(super) fn listening_ports(session: Option<u32>) -> Vec<u16> {
-    let folders = session
-        .into_iter()
-        .flat_map(family)
-        .filter_map(|it| fs::read_dir(format!("/proc/{}/fd", it.id)).ok());
-    let files = folders.flatten().filter_map(|it| fs::read_link(it.ok()?.path()).ok());
-    let files: BTreeSet<_> = files.map(|it| it.display().to_string()).collect();
+    let own = session.map(sockets_of);
     let tables =
         ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| fs::read_to_string(it).unwrap_or_default());
     let ports = tables.iter().flat_map(|it| it.lines()).filter_map(|line| {
         let field = |nth| line.split_whitespace().nth(nth);
-        let is_own = session.is_none() || files.contains(&format!("socket:[{}]", field(9)?));
+        let inode: u64 = field(9)?.parse().ok()?;
+        let is_own = own.as_ref().is_none_or(|it| it.contains(&inode));
         let (_, port) =
             field(1).filter(|_| is_own && field(3) == Some(LISTENS))?.split_once(':')?;
         u16::from_str_radix(port, 16).ok()
     });
     ports.collect()
+}
+
+/// The addresses to which a session's family has TCP connections.
+pub(super) fn peers(session: u32) -> Vec<SocketAddr> {
+    sockets::peers(&sockets_of(session))
+}
+
+fn sockets_of(session: u32) -> BTreeSet<u64> {
+    family(session).iter().flat_map(|it| sockets::sockets(it.id)).collect()
 }
 
 #[cfg(test)]

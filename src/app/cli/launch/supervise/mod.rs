@@ -16,7 +16,7 @@ pub(in crate::app::cli) use output::flush_bot_output;
 pub(super) use reports::RunningReports;
 pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
 
-use std::{ffi::OsStr, io};
+use std::{ffi::OsStr, io, net::SocketAddr};
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -78,6 +78,10 @@ impl Launcher for BotCommand {
 
     fn listening_ports(&self, id: Option<u32>) -> Vec<u16> {
         family::listening_ports(id)
+    }
+
+    fn peers(&self, id: u32) -> Vec<SocketAddr> {
+        family::peers(id)
     }
 
     fn explain_silence(&self) -> BoxFuture<'_, Option<String>> {
