@@ -369,6 +369,17 @@ async fn commands_in_its_folder_find_dev_and_restart_deploys_its_bot() {
     let second = dev.pid("ready", 1).await.as_raw_pid();
     let logs = ask(&["logs", "--timestamps"]);
     assert!(logs.contains("Z ") && logs.contains(&format!("[{second}] ready {second}")), "{logs}");
+    assert!(ask(&["events"]).contains("deploy 1 is done"));
+    for line in ["status --ready", "backup copy", "kv get key", "shards", "stop"] {
+        let output = dev.beside(folder.path(), &line.split(' ').collect::<Vec<_>>());
+        assert!(!output.status.success() && said(&output).contains("no node is running"), "{line}");
+    }
+    let advice = ask(&["shards"]);
+    let named = advice.split_whitespace().last().unwrap();
+    assert!(
+        dev.beside(folder.path(), &["shards", "--data-dir", named]).status.success(),
+        "{advice}"
+    );
     assert!(ask(&["status", "--data-dir=apolo-data"]).contains("no node is running"));
     assert!(said(&dev.beside(elsewhere.path(), &["status"])).contains("no node is running"));
     fs::create_dir(folder.path().join("apolo-data")).unwrap();

@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    io::{self, Write as _},
+    io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::Path,
     time::Duration,
@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{net::UnixStream, time::timeout};
 use url::{Url, form_urlencoded::byte_serialize};
 
-use apolo_base::config::{ClientFlags, Config, Origin};
+use apolo_base::config::{ClientFlags, Config};
 use apolo_base::model::Token;
 use apolo_ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
 use apolo_ports::http::{FORGOTTEN, NO_SUCH_PATH, SOCKET_FILE, SocketPath};
 use apolo_ports::timeline::TimelineEntry;
 
 use super::{
-    dev_runs,
+    dev_runs::RunningDev,
     failure::{Again, CommandFailure},
 };
 
@@ -59,8 +59,6 @@ pub(super) struct ApiClient {
     whom: String,
     /// Keeps the path to the socket valid.
     _socket: Option<SocketPath>,
-    /// Whether the node is one of several of `apolo dev`, none of which runs the bot.
-    is_dev_cluster: bool,
 }
 
 /// Events from the node's timeline.
@@ -99,24 +97,8 @@ async fn has_listener(data_dir: &Path) -> bool {
 }
 
 impl ApiClient {
-    /// A client for the node in the configuration. If that names none, and none runs in the default directory, it is for
-    /// the `apolo dev` of this folder.
-    pub(super) fn new(config: &Config) -> Result<Self, CommandFailure> {
-        let is_unnamed = config.endpoint.is_none() && config.origin("data-dir") == Origin::Default;
-        let Some((data_dir, nodes)) =
-            is_unnamed.then(|| dev_runs::find(&config.data_dir)).flatten()
-        else {
-            return Self::exactly(config);
-        };
-        let _ =
-            writeln!(io::stderr().lock(), "note: asking the `apolo dev` that runs in this folder");
-        let mut config = config.clone();
-        config.data_dir = data_dir;
-        Ok(Self { is_dev_cluster: nodes > 1, ..Self::exactly(&config)? })
-    }
-
     /// A client for the node in the configuration, and no other.
-    pub(super) fn exactly(config: &Config) -> Result<Self, CommandFailure> {
+    pub(super) fn new(config: &Config) -> Result<Self, CommandFailure> {
         // No proxy and no redirects, so that the token is only sent to this node.
         let builder = reqwest::Client::builder()
             .timeout(TIME_MAX)
@@ -141,17 +123,7 @@ impl ApiClient {
             CommandFailure::failed(format!("can't make an HTTP client: {error}"))
         })?;
         let token = config.api_token.clone();
-        Ok(Self { http, base, token, whom, _socket: socket, is_dev_cluster: false })
-    }
-
-    /// For commands that control the bot's process, or read its output.
-    pub(super) fn for_bot(config: &Config) -> Result<Self, CommandFailure> {
-        let client = Self::new(config)?;
-        if client.is_dev_cluster {
-            return Err(CommandFailure::failed("with --nodes, `apolo dev` runs the bot outside its nodes")
-                .help("The bot's output is in that terminal, and a button in the chat deploys it. Without --nodes, this command works."));
-        }
-        Ok(client)
+        Ok(Self { http, base, token, whom, _socket: socket })
     }
 
     /// A client for health checks, which need no token.
@@ -372,9 +344,13 @@ impl ApiClient {
 
 fn no_node(config: &Config, whom: &str) -> CommandFailure {
     let origin = config.origin("data-dir");
+    let dev = RunningDev::instead_of(config).map(|it| {
+        format!(" For the `apolo dev` of this folder, add --data-dir {}", it.data_dir.display())
+    });
     CommandFailure::failed(format!("no node is running in {}: there is no {whom}", config.data_dir.display()))
         .help(format!(
-            "This data directory is {origin}. Name the node's directory with --data-dir, or its address with --endpoint."
+            "This data directory is {origin}. Name the node's directory with --data-dir, or its address with --endpoint.{}",
+            dev.unwrap_or_default()
         ))
 }
 

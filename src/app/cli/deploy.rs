@@ -5,12 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    CommandFailure,
-    client::ApiClient,
-    configure::{configure, warn},
-    output::say,
+    CommandFailure, client::ApiClient, configure::warn, dev_runs::FlagsOrDev, output::say,
 };
-use apolo_base::config::ClientFlags;
 use apolo_base::model::escaped;
 use apolo_ports::api::{CopiesView, CopyRow};
 
@@ -24,7 +20,7 @@ Examples:
   apolo restart    the same command")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    flags: ClientFlags,
+    flags: FlagsOrDev,
 }
 
 /// How often to ask for the progress.
@@ -49,7 +45,7 @@ const CONFLICTS: [&str; 6] =
     ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let client = ApiClient::for_bot(&configure(arguments.flags)?)?;
+    let client = arguments.flags.client_for_bot()?;
     say(client.change(&["deploy"]).await?.done)?;
     let (mut shown, mut advanced, mut heard) = (String::new(), Instant::now(), Instant::now());
     let mut number = None;

@@ -1,17 +1,70 @@
-//! Lets other commands find the `apolo dev` that runs in their folder, whose data directory is a temporary one.
+//! Lets a few commands find the `apolo dev` that runs in their folder, whose data directory is a temporary one.
 //!
 //! Each run lists its nodes' directories in a file of the user's cache, which keeps the bot's folder clean.
 
 use std::{
     env, fs,
+    io::{self, Write as _},
     os::unix::{fs::MetadataExt as _, net::UnixStream},
     path::{Path, PathBuf},
 };
 
 use rustix::process::geteuid;
 
-use apolo_base::config::Environment;
+use super::{CommandFailure, client::ApiClient, configure::configure};
+use apolo_base::config::{ClientFlags, Config, Environment, Origin};
 use apolo_ports::http::SocketPath;
+
+/// The flags of a command that asks the `apolo dev` of its folder if they name no node. Other commands take plain
+/// [`ClientFlags`], because a script would take the simulation's answer for that of a real node.
+#[derive(clap::Args, Debug)]
+pub(super) struct FlagsOrDev {
+    #[command(flatten)]
+    pub(super) named: ClientFlags,
+}
+
+/// A run of `apolo dev` in the current folder.
+#[derive(Debug)]
+pub(super) struct RunningDev {
+    /// That of a node that runs.
+    pub(super) data_dir: PathBuf,
+    nodes: usize,
+}
+
+impl FlagsOrDev {
+    pub(super) fn client(self) -> Result<ApiClient, CommandFailure> {
+        ApiClient::new(&self.choose()?.0)
+    }
+
+    /// For commands that control the bot's process, or read its output.
+    pub(super) fn client_for_bot(self) -> Result<ApiClient, CommandFailure> {
+        let (config, dev) = self.choose()?;
+        if dev.is_some_and(|it| it.nodes > 1) {
+            return Err(CommandFailure::failed("with --nodes, `apolo dev` runs the bot outside its nodes")
+                .help("The bot's output is in that terminal, and a button in the chat deploys it. Without --nodes, this command works."));
+        }
+        ApiClient::new(&config)
+    }
+
+    fn choose(self) -> Result<(Config, Option<RunningDev>), CommandFailure> {
+        let mut config = configure(self.named)?;
+        let dev = RunningDev::instead_of(&config);
+        if let Some(dev) = &dev {
+            let note = "note: asking the `apolo dev` that runs in this folder";
+            let _ = writeln!(io::stderr().lock(), "{note}");
+            config.data_dir.clone_from(&dev.data_dir);
+        }
+        Ok((config, dev))
+    }
+}
+
+impl RunningDev {
+    /// `None` if the configuration names a node, or one runs in the default directory.
+    pub(super) fn instead_of(config: &Config) -> Option<Self> {
+        let is_unnamed = config.endpoint.is_none() && config.origin("data-dir") == Origin::Default;
+        is_unnamed.then(find)?.filter(|_| !listens(&config.data_dir))
+    }
+}
 
 /// A file that `apolo dev` keeps for the current folder.
 pub(super) fn cache_file(extension: &str) -> PathBuf {
@@ -35,8 +88,7 @@ pub(super) fn announce(data_dirs: &[PathBuf]) -> Option<tempfile::NamedTempFile>
     Some(file)
 }
 
-/// The directory of a running node of `apolo dev`, and how many nodes its run has. A node in `usual` goes first.
-pub(super) fn find(usual: &Path) -> Option<(PathBuf, usize)> {
+fn find() -> Option<RunningDev> {
     let prefix = cache_file("run-");
     let name = prefix.file_name()?.to_str()?;
     let files = fs::read_dir(prefix.parent()?).ok()?.flatten();
@@ -44,11 +96,11 @@ pub(super) fn find(usual: &Path) -> Option<(PathBuf, usize)> {
     let is_own = |it: &fs::DirEntry| it.metadata().is_ok_and(|it| it.uid() == geteuid().as_raw());
     let mut runs =
         files.filter(|it| it.file_name().to_string_lossy().starts_with(name) && is_own(it));
-    let found = runs.find_map(|run| {
+    runs.find_map(|run| {
         let dirs: Vec<PathBuf> = serde_json::from_slice(&fs::read(run.path()).ok()?).ok()?;
-        Some((dirs.iter().find(|it| listens(it))?.clone(), dirs.len()))
-    });
-    found.filter(|_| !listens(usual))
+        let data_dir = dirs.iter().find(|it| listens(it))?.clone();
+        Some(RunningDev { data_dir, nodes: dirs.len() })
+    })
 }
 
 fn listens(data_dir: &Path) -> bool {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use apolo_base::config::ClientFlags;
 use apolo_base::model::escaped;
 use apolo_ports::timeline::TimelineEntry;
 
 use super::{
     CommandFailure,
-    client::{ApiClient, Events},
-    configure::{configure, warn},
+    client::Events,
+    configure::warn,
+    dev_runs::FlagsOrDev,
     output::{json_line, say_exactly, say_on, timestamp},
 };
 
@@ -36,11 +36,11 @@ pub(super) struct Arguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    flags: ClientFlags,
+    flags: FlagsOrDev,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let client = ApiClient::new(&configure(arguments.flags)?)?;
+    let client = arguments.flags.client()?;
     let mut seen = arguments.since;
     let (mut silent, mut answered) = (false, false);
     loop {

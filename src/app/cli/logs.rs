@@ -4,11 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     CommandFailure,
-    client::ApiClient,
-    configure::{configure, warn},
+    configure::warn,
+    dev_runs::FlagsOrDev,
     output::{json_line, say_exactly, timestamp},
 };
-use apolo_base::config::ClientFlags;
 use apolo_base::model::{UnixMillis, escaped, whole_millis};
 use apolo_ports::api::{LogLine, LogsView};
 
@@ -46,12 +45,12 @@ pub(super) struct Arguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    flags: ClientFlags,
+    flags: FlagsOrDev,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let Arguments { follow, tail, since, timestamps, bot_shard, json, flags } = arguments;
-    let client = ApiClient::for_bot(&configure(flags)?)?;
+    let client = flags.client_for_bot()?;
     let from = since.map_or(0, |since| UnixMillis::now().0.saturating_sub(whole_millis(since)));
     let mut logs = client.logs("", bot_shard).await?;
     logs.lines.retain(|line| line.at_ms.0 >= from);

@@ -4,7 +4,6 @@ use std::{fmt::Write as _, time::Duration};
 
 use console::{Style, Term};
 
-use apolo_base::config::ClientFlags;
 use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
 use apolo_ports::api::{
     Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, causes, readiness,
@@ -14,6 +13,7 @@ use super::{
     CommandFailure, bot_shards,
     client::ApiClient,
     configure::{configure, warn},
+    dev_runs::FlagsOrDev,
     output::{clear, redraw, say_exactly, say_json, say_line_of_json, table, thousands},
     rest,
 };
@@ -50,11 +50,16 @@ pub(super) struct Arguments {
     #[arg(long, short)]
     verbose: bool,
     #[command(flatten)]
-    flags: ClientFlags,
+    flags: FlagsOrDev,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let client = ApiClient::new(&configure(arguments.flags)?)?;
+    // A check must not pass because of a simulation.
+    let client = if arguments.ready {
+        ApiClient::new(&configure(arguments.flags.named)?)?
+    } else {
+        arguments.flags.client()?
+    };
     if arguments.watch {
         return watch(&client, arguments.json, arguments.verbose).await;
     }

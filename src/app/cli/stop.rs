@@ -58,7 +58,7 @@ async fn switch(
     within: Duration,
     help: &'static str,
 ) -> Result<CopiesView, CommandFailure> {
-    let client = ApiClient::for_bot(&configure(arguments.flags)?)?;
+    let client = ApiClient::new(&configure(arguments.flags)?)?;
     say(client.change(&[verb]).await?.done)?;
     let late = Instant::now() + within;
     loop {

@@ -157,8 +157,9 @@ Examples:
   apolo dev --data-dir ./dev-data              keep the node's data after the run
 
 This needs neither a token nor Discord. It accepts any token and all intents.
-Only Discord is simulated, so give your bot test data. In the same folder, other
-commands find this run: try `apolo status`, or `apolo reshard 24`.";
+Only Discord is simulated, so give your bot test data. In the same folder,
+`apolo status`, `logs`, `events` and `deploy` find this run. Other commands need
+its --data-dir.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -266,7 +267,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         // By its socket, because the HTTP port gives way to a bot that wants it.
         let mut local = config.clone();
         local.endpoint = None;
-        let client = ApiClient::exactly(&local)?;
+        let client = ApiClient::new(&local)?;
         tokio::spawn(poll::poll([client].into(), sender));
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
