@@ -464,7 +464,7 @@ pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployErr
 fn explain_failure(reason: &DeployError, has_logged_in: bool, has_all_ports: bool) {
     if has_logged_in {
         warn!(
-            "the old process does not start again: it sees a short outage of each guild, and the failed one's changes at Discord, such as slash commands, stay"
+            "the old process does not start again: it gets the changes of guilds that it has missed, so a welcome may come twice, and the failed one's changes at Discord, such as slash commands, stay"
         );
     } else if has_all_ports && matches!(reason, DeployError::Ended(_)) {
         warn!(

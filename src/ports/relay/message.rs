@@ -61,7 +61,8 @@ pub(crate) enum ToEntry {
     Guilds(Vec<Option<String>>),
     /// The data of a GUILD_MEMBERS_CHUNK, or of a VOICE_SERVER_UPDATE.
     Chunk(String),
-    /// The request is carried out.
+    /// The request is carried out. Before a listing: the events so far are all the changes that the process has missed.
+    /// Older nodes ignore that, and give it the guilds anew.
     Done,
     /// The channel of a predecessor is about to lose its connection, and must be opened anew. Needs format 11.
     Moves,

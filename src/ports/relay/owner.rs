@@ -124,12 +124,11 @@ impl Owner {
             if opening.has_lent && self.states.borrow().format() >= Format::LENT_EVENTS {
                 replies.send(ToEntry::Lent);
             }
-            replies.send(ToEntry::Listed(Listing {
-                ready,
-                guilds,
-                after: opening.after,
-                is_whole,
-            }));
+            if opening.has_sent_missed && is_whole {
+                replies.send(ToEntry::Done);
+            }
+            let listing = Listing { ready, guilds, after: opening.after, is_whole };
+            replies.send(ToEntry::Listed(listing));
         } else {
             subscription.start();
         }

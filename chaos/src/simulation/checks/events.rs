@@ -73,6 +73,11 @@ impl EventLedger {
         true
     }
 
+    /// Whether a process that was ready at that time may get a change that it lacks, although another has had it.
+    pub(crate) fn may_be_missed(&self, change: u64, ready_at: Option<Duration>) -> bool {
+        !self.forbids_repeats && ready_at.is_some() && ready_at < self.delivered_at(change)
+    }
+
     pub(crate) fn finish(&mut self, event: u64) {
         self.handled.insert(event);
         self.worked_at = now();

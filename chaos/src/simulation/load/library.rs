@@ -179,7 +179,7 @@ impl Library {
         let event = world.events.lock().apply(reader, name, data);
         if let Some((guild, number, is_known)) = event {
             is_known.then(|| self.note("known role"));
-            self.handle(guild, number);
+            self.handle(guild, number, name == "GUILD_ROLE_CREATE" && !is_known);
         } else if name == "GUILD_CREATE" {
             if world.phase() <= Phase::Faults && rand::random_bool(self.habits.breaks) {
                 record::count(BROKEN_LOADS);
@@ -199,9 +199,13 @@ impl Library {
         Some(())
     }
 
-    fn handle(&mut self, guild: GuildId, number: u64) {
+    fn handle(&mut self, guild: GuildId, number: u64, is_new_role: bool) {
         let Process { world, id, got, .. } = self.process;
-        world.events.lock().deliver(number, Reader::Process(*id));
+        let ready_at = got.lock().ready_at;
+        // An old process gets the changes that its failed successor has handled.
+        if !(is_new_role && world.events.lock().may_be_missed(number, ready_at)) {
+            world.events.lock().deliver(number, Reader::Process(*id));
+        }
         let is_heard = !self.habits.ignores || self.prepared_in().is_zero();
         self.later(is_heard.then_some(self.habits.handler), move || {
             world.events.lock().finish(number)

@@ -48,7 +48,55 @@ fn overlap_before_any_save(stage: &mut Stage) -> (&mut Run, &'static Process, &'
     (run, old, new)
 }
 
+/// Lets a deploy fail after its process has handled a new role in each guild. Returns the old process.
+fn fail_after_changes<'a>(
+    stage: &'a mut Stage,
+    flags: &str,
+    meanwhile: fn(&mut Run),
+) -> (&'a mut Run, &'static Process) {
+    let (run, old, _) = stage.hosts(3, flags);
+    run.set_events_per_second(0.0);
+    let new = run.deploy();
+    run.serves(5, new);
+    for guild in run.guilds() {
+        run.world.discord.lock().cause(guild, true);
+    }
+    run.loses_nothing(1);
+    meanwhile(run);
+    run.pass(seconds(2));
+
+    new.crash();
+
+    assert!(run.deployed(10).is_err());
+    run.loses_nothing(10);
+    run.within(10, "the guilds are right", |run| run.guild_problem().is_none());
+    (run, old)
+}
+
 scenarios!(
+    fn the_old_process_gets_the_changes_of_a_failed_trial_and_no_outage(stage: &mut Stage) {
+        let (run, old) = fail_after_changes(stage, "", |_| ());
+
+        run.has_right_guilds();
+        assert_eq!(old.count("GUILD_CREATE"), run.guilds().len());
+    }
+
+    fn without_repeats_the_old_process_gets_its_guilds_anew(stage: &mut Stage) {
+        let (run, old) = fail_after_changes(stage, "--repeats off", |_| ());
+
+        assert_eq!(old.count("GUILD_CREATE"), 2 * run.guilds().len());
+    }
+
+    fn a_shard_that_moves_during_a_failed_trial_sends_its_guilds_anew(stage: &mut Stage) {
+        let (run, old) = fail_after_changes(stage, "", |run| {
+            let host = run.world.living()[0].machine();
+            let other = (0..3).find(|it| Some(*it) != host && run.has_shards(*it));
+            run.suffer(other.map(Drained));
+        });
+
+        assert!(old.count("GUILD_CREATE") > run.guilds().len());
+    }
+
     fn new_code_that_blocks_after_ready_fails_and_the_old_process_goes_on(stage: &mut Stage) {
         let (run, old, _) = stage.hosts(1, "");
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::relay::{Listing, Outlet, ToOwner};
 use apolo_base::model::Checkpoint;
 use apolo_consensus::state::Assignment;
-use apolo_shards::backlog::{Acknowledgement, Needs};
+use apolo_shards::backlog::{Acknowledgement, Needs, WaitingEvent};
 
 /// How often an owner hears that a process is reading, even if it has handled no event of that shard.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
@@ -43,6 +43,15 @@ pub(super) struct Feed {
     pub(super) may_be_lent: bool,
     /// Whether an owner may have dropped events after `written`, without a note for the next one.
     pub(super) may_have_gap: bool,
+    pub(super) missed: MissedChanges,
+}
+
+/// The changes that an owner sends before its listing, to a process that goes on after its successor has failed.
+#[derive(Debug, Default)]
+pub(super) struct MissedChanges {
+    pub(super) events: Vec<WaitingEvent>,
+    /// Whether the owner has said that there are no others.
+    pub(super) are_all: bool,
 }
 
 #[derive(Debug)]
@@ -99,6 +108,7 @@ impl Feed {
             awaits_survey: false,
             may_be_lent: false,
             may_have_gap: false,
+            missed: MissedChanges::default(),
         }
     }
 
@@ -129,6 +139,13 @@ impl Feed {
             self.early.pop_first();
         }
         is_new
+    }
+
+    /// Takes the missed changes, without those that the process was lent. `None` if it needs its guilds anew.
+    pub(super) fn take_missed(&mut self) -> Option<Vec<WaitingEvent>> {
+        let MissedChanges { mut events, are_all } = std::mem::take(&mut self.missed);
+        events.retain(|it| !self.early.contains(&it.position));
+        are_all.then_some(events)
     }
 
     /// The process needs no events up to this one, because its guilds contain them.

@@ -1,4 +1,4 @@
-//! Sends a process its READY and its guilds. Later, it sends a shard's guilds anew if the process has missed changes.
+//! Sends a process its READY and its guilds. If it later misses changes, it gets these, or else the shard's guilds anew.
 
 use std::{collections::VecDeque, fmt, future::pending, pin::Pin, time::Duration};
 
@@ -332,13 +332,17 @@ impl BotSession<'_, '_> {
             return false;
         };
         let Listing { guilds, after, is_whole, .. } = listing;
-        let is_anew = self.life.is_live();
+        let missed = self.subscriptions.take_missed(shard);
+        missed.iter().flatten().for_each(|event| self.write_missed(shard, event));
+        let is_anew = self.life.is_live() && missed.is_none();
         let ids = || guilds.iter().map(|it| it.guild).collect();
         self.share(shard, || NewsContent::Guilds { guilds: ids(), is_anew });
         let leaves =
             self.knowledge.keep_guilds(shard, self.shards, guilds.iter().map(|it| it.guild));
         self.apply(leaves);
-        let unread = guilds.into_iter().filter(|_| self.knowledge.gets_guilds());
+        let lacks = |guild| missed.is_none() || !self.knowledge.is_available(guild);
+        let unread =
+            guilds.into_iter().filter(|it| self.knowledge.gets_guilds() && lacks(it.guild));
         let unread: VecDeque<_> = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
         // Each waiting change has a sequence of its own. The other guilds share the one after the last event.
         let sequences = || unread.iter().map(|(_, before)| *before);

@@ -1,7 +1,8 @@
 //! What a connection keeps when its role changes, so that its process needs no second READY.
 //!
 //! A second READY would run the bot's ready listeners again, and so start its timers twice. A RESUME would not do either,
-//! because the process has missed the changes that others have handled. So it gets its guilds anew, as after a gap.
+//! because the process has missed the changes that others have handled. So it gets these changes, if their owners have kept
+//! them (`backlog/queue/missed.rs`), and otherwise its guilds anew, as after a gap.
 
 use std::collections::BTreeMap;
 

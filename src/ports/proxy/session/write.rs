@@ -12,7 +12,7 @@ use crate::proxy::supervised::{NewsContent, SharedNews};
 use crate::relay::CommandTarget;
 use apolo_base::model::ShardId;
 use apolo_discord::gateway::Interactions;
-use apolo_shards::backlog::DropReason;
+use apolo_shards::backlog::{DropReason, WaitingEvent};
 use apolo_shards::bot::Event;
 use apolo_shards::held::with_interaction;
 
@@ -99,6 +99,20 @@ impl BotSession<'_, '_> {
                 }
             }
         }
+    }
+
+    /// Writes a change that the process's successor has handled. If the session is interrupted, the guilds come anew.
+    pub(super) fn write_missed(&mut self, shard: ShardId, event: &WaitingEvent) {
+        self.share(shard, || NewsContent::Event(event.clone()));
+        let payload = Event::undecoded(event.name.clone(), event.raw.clone());
+        let data = payload.data().unwrap_or("null");
+        let PreparedEvent { before, data, after } =
+            self.knowledge.event(shard, self.shards, event, data, Instant::now());
+        self.apply(before);
+        if let Some(data) = data {
+            self.write_own(payload.name(), &data);
+        }
+        self.apply(after);
     }
 
     fn write_event(&mut self, ShardEvent { shard, event }: ShardEvent) {

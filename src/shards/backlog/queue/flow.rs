@@ -27,6 +27,7 @@ impl EventQueue {
         if is_over {
             self.lose_reader(Delivery::Ended);
         }
+        self.expire_changes(claims, now);
         self.send(now);
     }
 

@@ -1,10 +1,12 @@
 //! The events that one shard has for one bot shard, until they are acknowledged or dropped.
 //!
 //! `opening` begins a subscription, and `send` serves it. `former` lends events to the processes of an earlier total.
+//! `missed` keeps the changes of guilds for a process that has handed over.
 
 mod flow;
 mod former;
 mod held;
+mod missed;
 mod notes;
 mod opening;
 mod repeats;
@@ -23,6 +25,7 @@ use crate::bot::Suspects;
 use apolo_base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
 use apolo_discord::gateway::Interactions;
 pub(super) use former::FormerProcess;
+use missed::KeptChanges;
 pub(crate) use opening::Opening;
 pub use opening::SubscribeRefusal;
 use repeats::EarlierDelivery;
@@ -62,6 +65,7 @@ pub(super) struct EventQueue {
     /// The subscription of the process that has the claim.
     reader: Option<Reader>,
     predecessor: Option<Predecessor>,
+    kept_changes: Option<KeptChanges>,
     /// The claim of the last subscription.
     last_claim: Epoch,
     /// The latest claim that the state has shown.
@@ -132,6 +136,7 @@ impl EventQueue {
             bytes: 0,
             reader: None,
             predecessor: None,
+            kept_changes: None,
             last_claim: Epoch::default(),
             committed_claim: Epoch::default(),
             last_shown: ReaderId(0),
@@ -191,6 +196,7 @@ impl EventQueue {
 
     pub(super) fn note_incomplete_guilds(&mut self, id: ReaderId) {
         self.got_incomplete_guilds |= self.reader.as_ref().is_some_and(|it| it.id == id);
+        self.kept_changes = None;
     }
 
     pub(super) fn take_dropped(&mut self) -> UnreportedDrops {
@@ -217,7 +223,7 @@ impl EventQueue {
     }
 
     pub(super) fn free(&mut self) {
-        (self.entries, self.bytes) = (VecDeque::new(), 0);
+        (self.entries, self.bytes, self.kept_changes) = (VecDeque::new(), 0, None);
     }
 
     /// Whether a process's cache depends on each event, so that none may be dropped.
@@ -235,6 +241,7 @@ impl EventQueue {
         if !matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) {
             self.expected_repeats = self.expected_repeats.saturating_sub(1);
         }
+        self.keep_change(&entry);
         if entry.position <= self.handled {
             return;
         }

@@ -43,6 +43,8 @@ pub struct Opening {
     pub after: Checkpoint,
     /// Under `--repeats off`, whether an old process has got a later one. The next owner would not know that.
     pub has_lent: bool,
+    /// Whether the sink has got all changes that the process has missed, so that it needs no guilds anew.
+    pub has_sent_missed: bool,
     /// Each guild's first waiting change, and whether that is a join.
     firsts: BTreeMap<GuildId, (Sequence, bool)>,
     /// The guilds that the bot leaves with a waiting event.
@@ -139,8 +141,9 @@ impl EventQueue {
             self.last_shown = id;
         }
         let careful = if is_new { self.skip_condemned(shard, now) } else { None };
-        let opening = self.opening(from, taken);
+        let mut opening = self.opening(from, taken);
         self.pop_closed();
+        opening.has_sent_missed = is_new && self.send_missed(subscribe, &sink, now);
         let window = i64::from(window);
         let is_started = false;
         self.reader =
@@ -232,6 +235,6 @@ impl EventQueue {
         let is_lent = |it: &Entry| it.stage != Stage::Waiting && it.position > after;
         let has_lent = self.without_repeats.is_some() && self.entries.iter().any(is_lent);
         let (bot_shard, awaited) = (self.bot_shard, BTreeSet::new());
-        Opening { bot_shard, taken, after, has_lent, firsts, left, awaited }
+        Opening { bot_shard, taken, after, has_lent, has_sent_missed: false, firsts, left, awaited }
     }
 }

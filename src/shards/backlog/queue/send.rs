@@ -259,6 +259,7 @@ impl EventQueue {
             return (reader.sink)(Delivery::Ended);
         }
         self.end_predecessor(now);
+        self.keep_changes(now);
         let reader = Reader { credit: reader.window, sent: Checkpoint::default(), ..reader };
         self.predecessor =
             Some(Predecessor { reader, intents, changed: HashSet::new(), heard: now });

@@ -2,6 +2,7 @@
 
 mod held;
 mod kept;
+mod missed;
 mod repeats;
 mod totals;
 

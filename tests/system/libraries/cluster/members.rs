@@ -1,4 +1,4 @@
-//! Tests that a discord.py bot gets all its members from the nodes after its shards have moved.
+//! Tests that a bot has the right members after its shards have moved, and after its successor has failed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -148,6 +148,41 @@ async fn lists_of_members_outlast_a_lost_machine_a_drain_and_a_rolling_restart()
     if SCRIPT.can_run() {
         keeps_its_members(30, &[PATIENT]).await;
     }
+}
+
+/// The successor runs at the other node. The bots count the members in their caches.
+async fn has_the_right_members_after_a_failed_successor(script: Script) {
+    if !script.can_run() {
+        return;
+    }
+    let nodes = Nodes::start(2, &["--intents=GUILDS,GUILD_MEMBERS", PATIENT]).await;
+    let start = async |nth| {
+        let mut bot = script.start(&format!("http://{}", nodes.gateway(nth)));
+        bot.ready().await;
+        bot
+    };
+    let (mut old, mut new) = (start(0).await, start(1).await);
+    let kinds = [EventKind::MemberRemove, EventKind::MemberAdd].into_iter().cycle();
+    let changes = nodes.guilds().into_iter().zip(kinds);
+    let happened = changes.filter(|(guild, kind)| nodes.discord.happen(*guild, *kind).is_ok());
+    assert!(happened.filter(|(_, kind)| *kind == EventKind::MemberRemove).count() > 0);
+    new.knows(|| Share::ALL.guilds(&nodes)).await;
+    let is_handled = async || nodes.metric("apolo_backlog_events ").await == 0.0;
+    until("the successor has handled the changes", is_handled).await;
+
+    new.kill().await;
+
+    old.knows(|| Share::ALL.guilds(&nodes)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discord_js_bot_keeps_its_fetched_members_when_its_successor_fails() {
+    has_the_right_members_after_a_failed_successor(Script("members_discordjs.mjs")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discord_py_bot_loses_a_member_that_has_left_while_its_successor_ran() {
+    has_the_right_members_after_a_failed_successor(Script("members_discordpy.py")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

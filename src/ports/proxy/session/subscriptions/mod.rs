@@ -13,7 +13,7 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    feed::{Channel, Feed, FeedStage, LastAcknowledgement},
+    feed::{Channel, Feed, FeedStage, LastAcknowledgement, MissedChanges},
     progress::WrittenEvent,
 };
 use crate::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
@@ -213,6 +213,7 @@ impl Subscriptions {
         feed.loaded_from = matches!(feed.stage, FeedStage::Loaded).then_some(channel.owner);
         feed.stage = if feed.is_released() { FeedStage::Released } else { FeedStage::Asked };
         (feed.needs_acknowledgement, feed.awaits_survey) = (false, false);
+        feed.missed = MissedChanges::default();
         feed.may_have_gap |= !self.are_kept;
         // After a failover, the next owner then drops Discord's replay, and sends guilds that contain it.
         if feed.may_be_lent && feed.needs == Needs::Nothing && !feed.is_released() {
@@ -242,6 +243,7 @@ impl Subscriptions {
         let shard = ShardId(tag as u32);
         let feed = self.feeds.get_mut(&shard).filter(|feed| feed.has_tag(tag))?;
         let is_releasing = matches!(feed.stage, FeedStage::Releasing);
+        let is_asked = matches!(feed.stage, FeedStage::Asked);
         match message.unwrap_or(ToEntry::Delivery(Delivery::Ended)) {
             ToEntry::Delivery(Delivery::Ended) => {
                 self.detach(shard);
@@ -255,6 +257,8 @@ impl Subscriptions {
                 }
             }
             _ if is_releasing => {}
+            ToEntry::Delivery(Delivery::Event(event)) if is_asked => feed.missed.events.push(event),
+            ToEntry::Done if is_asked => feed.missed.are_all = true,
             ToEntry::Delivery(Delivery::Event(mut event)) => {
                 feed.may_have_gap = false;
                 event.is_early |= self.overtakes(&event);
@@ -271,7 +275,7 @@ impl Subscriptions {
                 feed.stage = FeedStage::Relieved(now + RELIEVED_WITHIN)
             }
             // The owner itself was slow to list the guilds, and the process had nothing to read.
-            ToEntry::Delivery(Delivery::Overrun) if matches!(feed.stage, FeedStage::Asked) => {
+            ToEntry::Delivery(Delivery::Overrun) if is_asked => {
                 self.detach(shard);
                 return Some(OwnerNews::Detached(shard));
             }
@@ -351,6 +355,11 @@ impl Subscriptions {
             FeedStage::Listed(listing) => Some((*shard, listing)),
             _ => None,
         }
+    }
+
+    /// See [`Feed::take_missed`].
+    pub(super) fn take_missed(&mut self, shard: ShardId) -> Option<Vec<WaitingEvent>> {
+        self.feeds.get_mut(&shard)?.take_missed()
     }
 
     /// The process has a shard's guilds, with the events up to `after`. The next subscription asks for `needs`.

@@ -1,0 +1,95 @@
+//! Keeps the changes of guilds for a process that has handed over, because it goes on if its successor fails.
+//!
+//! Guilds that come anew do not correct a library's members: discord.py keeps one who has left, and discord.js forgets
+//! those that it has fetched. So the process gets the changes that its successor has handled, but no message or command.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{EventQueue, send::Sink};
+use crate::backlog::{
+    Delivery, Needs, Subscribe,
+    entry::{Entry, EntryKind},
+};
+use apolo_base::model::Checkpoint;
+use apolo_consensus::state::claims::{ClaimRequest, Claims};
+
+/// The memory for the changes of one queue, enough for about a thousand. They are sent at once, outside the window.
+const KEPT_BYTES_MAX: usize = 1024 * 1024;
+
+/// How long they are kept. A trial ends sooner, and each change may cause a second welcome or goodbye.
+const KEPT_FOR: Duration = Duration::from_mins(5);
+
+/// All changes since a handover.
+#[derive(Debug)]
+pub(super) struct KeptChanges {
+    /// The last event that the old process has handled.
+    after: Checkpoint,
+    since: Instant,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl KeptChanges {
+    /// Returns `false` if the changes are of no use any more.
+    fn add(&mut self, entry: &Entry) -> bool {
+        // Guilds that come anew would bring the presences too.
+        let is_change = entry.kind.changes_guilds() || entry.name.as_str() == "PRESENCE_UPDATE";
+        if !is_change || entry.position <= self.after {
+            return true;
+        }
+        self.bytes += entry.bytes();
+        self.entries.push(entry.clone());
+        let is_whole = entry.is_open() || !entry.kind.changes_guilds();
+        // A new session at Discord brings all guilds anyway.
+        is_whole && entry.kind != EntryKind::Ready && self.bytes <= KEPT_BYTES_MAX
+    }
+}
+
+impl EventQueue {
+    /// Begins to keep the changes, because the process has handed over.
+    pub(super) fn keep_changes(&mut self, now: Instant) {
+        let mut kept =
+            KeptChanges { after: self.handled, since: now, entries: Vec::new(), bytes: 0 };
+        let may_keep = self.without_repeats.is_none() && !self.owes_guilds();
+        self.kept_changes =
+            (may_keep && self.entries.iter().all(|it| kept.add(it))).then_some(kept);
+    }
+
+    pub(super) fn keep_change(&mut self, entry: &Entry) {
+        self.kept_changes.take_if(|kept| !kept.add(entry));
+    }
+
+    /// Frees the changes if they are old, or no process waits behind the one that has subscribed.
+    pub(super) fn expire_changes(&mut self, claims: &Claims, now: Instant) {
+        let Some(kept) = &self.kept_changes else { return };
+        let mut waiting = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
+        let has_successor = self.has_begun() && self.committed_claim == self.last_claim;
+        let is_alone = has_successor && !waiting.any(|it| it.process.bot_shard == self.bot_shard);
+        if is_alone || now >= kept.since + KEPT_FOR {
+            self.kept_changes = None;
+        }
+    }
+
+    /// Sends a process that returns with a new claim the changes that wait no longer. Returns `false` if it needs its
+    /// guilds anew instead. The first entry must be open.
+    pub(super) fn send_missed(&mut self, subscribe: Subscribe, sink: &Sink, now: Instant) -> bool {
+        let Subscribe { needs, written, .. } = subscribe;
+        if needs != Needs::Guilds || written == Checkpoint::default() {
+            return false;
+        }
+        let Some(kept) = self.kept_changes.take_if(|it| it.after <= written) else { return false };
+        // Such a change would overtake events that still wait.
+        if self.entries.iter().any(|it| it.kind.changes_guilds() && !it.is_open()) {
+            return false;
+        }
+        let waiting = self.entries.front().map(|it| it.position);
+        let is_missed =
+            |it: &&Entry| it.position > written && waiting.is_none_or(|first| it.position < first);
+        for event in kept.entries.iter().filter(is_missed).filter_map(|it| it.event(true, now)) {
+            sink(Delivery::Event(event));
+        }
+        true
+    }
+}
