@@ -57,6 +57,8 @@ struct Sent {
 /// What users have got in one trouble.
 struct Felt {
     answered_percent: f64,
+    /// Within Discord's 3 s, and so without a note.
+    in_time_percent: f64,
     lost_messages: usize,
     repeated_handlers: usize,
     /// The longest time in which the bot handled no message.
@@ -84,6 +86,7 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
                 report.add(name, unit, None, samples.collect());
             };
             add("commands answered", "%", |it| it.answered_percent);
+            add("commands answered within 3 s", "%", |it| it.in_time_percent);
             add("messages lost", "", |it| it.lost_messages as f64);
             add("handlers that ran twice", "", |it| it.repeated_handlers as f64);
             add("longest silence", "s", |it| it.silence.as_secs_f64());
@@ -97,10 +100,11 @@ async fn suffer_all(setup: &mut Setup, begin: Instant, rounds: u32) -> Result<Ve
     for (trouble, nth) in (0..rounds).flat_map(|_| Trouble::ALL).zip(0..) {
         sleep_until(begin + ROW_EVERY * nth).await;
         let felt = suffer(setup, trouble).await?;
-        let Felt { answered_percent, lost_messages, repeated_handlers, silence } = felt;
+        let Felt { answered_percent, in_time_percent, lost_messages, repeated_handlers, silence } =
+            felt;
         let (name, kind) = (trouble.name(), setup.kind.name());
         eprintln!(
-            "  {name}, {kind}: {answered_percent:.1} % answered, {lost_messages} lost, {repeated_handlers} twice, silent for {silence:.1?}"
+            "  {name}, {kind}: {answered_percent:.1} % answered, {in_time_percent:.1} % within 3 s, {lost_messages} lost, {repeated_handlers} twice, silent for {silence:.1?}"
         );
         all.push(felt);
     }
@@ -117,13 +121,16 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     is_served(setup).await?;
 
     let notes = Notes::read(setup.notes())?;
-    let is_answered =
-        |id: &&u64| discord.seen(**id).unwrap_or_default().iter().any(|it| it["content"] == "pong");
-    let answered = sent.commands.iter().filter(is_answered).count();
+    // The answer to a held command comes after its note.
+    let place_of_answer =
+        |id: &u64| discord.seen(*id)?.iter().position(|it| it["content"] == "pong");
+    let places: Vec<usize> = sent.commands.iter().filter_map(place_of_answer).collect();
+    let percent = |count: usize| 100.0 * count as f64 / sent.commands.len() as f64;
     let messages = || before.messages.iter().chain(&sent.messages);
     let commands = before.commands.iter().chain(&sent.commands).map(u64::to_string);
     Ok(Felt {
-        answered_percent: 100.0 * answered as f64 / sent.commands.len() as f64,
+        answered_percent: percent(places.len()),
+        in_time_percent: percent(places.iter().filter(|it| **it == 0).count()),
         lost_messages: messages().filter(|id| notes.runs(id) == 0).count(),
         repeated_handlers: messages()
             .cloned()

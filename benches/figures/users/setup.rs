@@ -45,6 +45,8 @@ pub(super) enum Trouble {
     MachineLoss,
     /// The two other nodes are killed, and start again.
     NoQuorum,
+    /// The same, but the bot's machine is one of the two.
+    NoQuorumOrBot,
 }
 
 pub(super) struct Setup {
@@ -78,13 +80,14 @@ impl SetupKind {
 }
 
 impl Trouble {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::Deploy,
         Self::Crash,
         Self::Hang,
         Self::NodeRestart,
         Self::MachineLoss,
         Self::NoQuorum,
+        Self::NoQuorumOrBot,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -95,6 +98,7 @@ impl Trouble {
             Self::NodeRestart => "the bot's node restarts",
             Self::MachineLoss => "the bot's machine is lost",
             Self::NoQuorum => "no quorum for 30 s",
+            Self::NoQuorumOrBot => "the bot's machine and another are down for 30 s",
         }
     }
 }
@@ -121,7 +125,7 @@ impl Setup {
             supervisor.restart().await?;
             Runner::Supervisor(supervisor)
         } else {
-            let holds = (kind == SetupKind::HoldingCluster).then_some("--hold-commands=60s");
+            let holds = (kind == SetupKind::HoldingCluster).then_some("--hold-commands=2min");
             let flags = holds.into_iter().chain(["--"]).chain(command.iter().map(String::as_str));
             let flags: Vec<_> = flags.collect();
             Runner::Nodes(Cluster::start(discord, NODES, SHARDS as usize, &flags).await?.nodes)
@@ -157,6 +161,11 @@ impl Setup {
             (Runner::Supervisor(it), Trouble::Deploy | Trouble::Crash) => it.restart().await?,
             (Runner::Supervisor(_), Trouble::Hang) => kill_process(bot, Signal::USR2)?,
             (Runner::Supervisor(it), Trouble::MachineLoss) => it.kill().await?,
+            (Runner::Supervisor(it), Trouble::NoQuorumOrBot) => {
+                it.kill().await?;
+                sleep(NO_QUORUM_FOR).await;
+                it.restart().await?;
+            }
             (Runner::Supervisor(_), Trouble::NodeRestart | Trouble::NoQuorum) => {}
         }
         Ok(())
@@ -219,18 +228,26 @@ async fn strike(nodes: &mut Nodes, trouble: Trouble, host: usize, bot: Pid) -> R
             nodes.stop(host).await;
             nodes.run(host);
         }
-        Trouble::MachineLoss => {
-            nodes.kill(host);
-            // It may have ended with its node.
-            let _ = kill_process(bot, Signal::KILL);
-        }
+        Trouble::MachineLoss => switch_off(nodes, host, bot),
         Trouble::NoQuorum => {
             (0..NODES).filter(|nth| *nth != host).for_each(|nth| nodes.kill(nth));
             sleep(NO_QUORUM_FOR).await;
             start_all(nodes);
         }
+        Trouble::NoQuorumOrBot => {
+            switch_off(nodes, host, bot);
+            nodes.kill((host + 1) % NODES);
+            sleep(NO_QUORUM_FOR).await;
+            start_all(nodes);
+        }
     }
     Ok(())
+}
+
+fn switch_off(nodes: &mut Nodes, host: usize, bot: Pid) {
+    nodes.kill(host);
+    // It may have ended with its node.
+    let _ = kill_process(bot, Signal::KILL);
 }
 
 fn start_all(nodes: &mut Nodes) {
