@@ -236,7 +236,7 @@ impl Config {
             return Ok(());
         }
         Err(ConfigError::Conflict(format!(
-            "hold-commands ({}) needs the bot's command after `--`, as in `apolo run --hold-commands 60s -- node bot.js`: a late answer works only if the bot sends it to the node that gave it the command",
+            "hold-commands ({}) needs the bot's command after `--`, as in `apolo run --hold-commands 2min -- node bot.js`: a late answer works only if the bot sends it to the node that gave it the command",
             self.origin("hold-commands")
         )))
     }

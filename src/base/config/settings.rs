@@ -168,8 +168,8 @@ pub const SETTINGS: &[Setting] = &[
         key: "hold-commands",
         env: &["APOLO_HOLD_COMMANDS"],
         placeholder: "TIME",
-        help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev uses 60s",
-        expected: "none, or a time such as 60s, from 5s to 5min",
+        help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev uses 2min",
+        expected: "none, or a time such as 2min, from 5s to 5min",
         default: None,
         scope: Scope::Node,
         set: |config, text| {

@@ -27,7 +27,7 @@ impl HeldBot {
 
 /// The bot needs ten seconds to start, as with 10,000 guilds.
 async fn a_hang_leaves_answered(timeout: &str, percent: usize) {
-    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=60s", timeout]).await else {
+    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=2min", timeout]).await else {
         return;
     };
     fs::write(bot.folder.path().join("slow"), "10").expect("a file");
@@ -40,8 +40,8 @@ async fn a_hang_leaves_answered(timeout: &str, percent: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn most_commands_outlive_a_hang_of_a_minute() {
-    a_hang_leaves_answered("--hang-timeout=60s", 75).await;
+async fn nearly_all_commands_outlive_a_hang_of_a_minute() {
+    a_hang_leaves_answered("--hang-timeout=60s", 95).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

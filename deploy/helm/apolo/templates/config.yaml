@@ -18,7 +18,7 @@ data:
   {{- $settings := deepCopy .Values.settings }}
   {{- if (.Values.hosted).image }}
   {{- $_ := set $settings "APOLO_HTTP_ADDR" (printf "[::]:%s" (include "apolo.httpPort" .)) }}
-  {{- $_ := set $settings "APOLO_HOLD_COMMANDS" ($settings.APOLO_HOLD_COMMANDS | default "60s") }}
+  {{- $_ := set $settings "APOLO_HOLD_COMMANDS" ($settings.APOLO_HOLD_COMMANDS | default "2min") }}
   {{- with .Values.hosted.webPort }}
   {{- $_ := set $settings "APOLO_WEB_FORWARD" (printf "7480:%d" (int .)) }}
   {{- end }}

@@ -133,7 +133,7 @@ impl Arguments {
         warn_of_misplaced_settings(&config);
         config.check_holding(!self.command.is_empty())?;
         if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
-            self.flags = self.flags.clone().or("hold-commands", "60s");
+            self.flags = self.flags.clone().or("hold-commands", "2min");
         }
         if !self.command.is_empty() {
             caution::warn_of_real_data(&config).await;

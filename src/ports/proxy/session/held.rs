@@ -62,7 +62,7 @@ impl BotSession<'_, '_> {
             if self.held.missed > 0 && self.gateway.runs_bot && self.gateway.held.is_none() {
                 warn!(
                     commands = self.held.missed,
-                    "commands failed while the bot was starting; with `--hold-commands 60s`, they would wait for it"
+                    "commands failed while the bot was starting; with `--hold-commands 2min`, they would wait for it"
                 );
             }
         }
