@@ -4,7 +4,7 @@ use std::{future::pending, io, time::Duration};
 
 use tokio::{
     sync::mpsc,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -107,6 +107,7 @@ impl Supervision {
     pub(super) async fn deploy(&mut self, later: &mut DeployRequests) -> Result<(), DeployError> {
         info!("deploying a new process of the bot");
         self.has_run = true;
+        self.supervisor.node.iter().for_each(|it| it.connections.note_deploy(Instant::now()));
         self.allow_takeovers().await;
         let old_reports = Reports::of(self.running.as_ref());
         let old = self.running.as_ref().map(|it| it.tree.process.id());

@@ -36,6 +36,9 @@ const OTHERS_TRY_FOR: Duration = Duration::from_secs(60);
 /// The first and the longest pause before a restart. It doubles with each end in a row.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
 
+/// How many ends in a row waiting commands can explain. After that, the node withholds them all.
+const ENDS_ON_WAITING_MAX: u32 = 2;
+
 /// When a process counts as hung, and what follows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HangRule {
@@ -60,6 +63,8 @@ pub(super) struct ProcessSigns {
     /// Whether no other node could take over from it.
     pub(super) is_alone: bool,
     pub(super) has_crashed_on_repeats: bool,
+    /// Whether it has just got a command that had waited for it.
+    pub(super) has_waiting_command: bool,
 }
 
 /// How far a process has come.
@@ -74,6 +79,8 @@ pub(super) struct ProcessLife {
     connected_at: Option<Instant>,
     /// Whether an end at this moment would probably be apolo's doing.
     is_excused: bool,
+    /// Whether a waiting command could be the cause. Another node would give it such commands again.
+    has_waiting_command: bool,
     pub(super) has_logged_in: bool,
 }
 
@@ -95,6 +102,8 @@ pub(super) struct EndsInARow {
     all: u32,
     /// Those that apolo has not caused.
     pub(super) own: u32,
+    /// Those that waiting commands explain.
+    on_waiting: u32,
 }
 
 impl HangRule {
@@ -136,6 +145,7 @@ impl ProcessLife {
             silence: None,
             connected_at: None,
             is_excused: false,
+            has_waiting_command: false,
             has_logged_in: false,
         }
     }
@@ -145,6 +155,7 @@ impl ProcessLife {
         let gap = now - std::mem::replace(&mut self.looked_at, now);
         let counted = if signs.has_lease { gap.min(GAP_MAX) } else { Duration::ZERO };
         self.is_excused = !signs.has_lease || signs.is_kept_waiting;
+        self.has_waiting_command = signs.has_waiting_command;
 
         self.note_connection(signs, now);
         let away_rule = self.rule.while_away(signs);
@@ -193,7 +204,13 @@ impl EndsInARow {
             *self = Self::default();
         }
         self.all = self.all.saturating_add(1);
-        self.own = self.own.saturating_add(life.is_none_or(|it| !it.is_excused).into());
+        match life {
+            Some(life) if life.is_excused => {}
+            Some(life) if life.has_waiting_command && self.on_waiting < ENDS_ON_WAITING_MAX => {
+                self.on_waiting += 1;
+            }
+            _ => self.own = self.own.saturating_add(1),
+        }
     }
 
     /// How long to wait before the next start.
@@ -217,6 +234,7 @@ mod tests {
         lacks_all_connections: false,
         is_alone: false,
         has_crashed_on_repeats: false,
+        has_waiting_command: false,
     };
 
     fn life(only_warns: bool) -> ProcessLife {
@@ -233,7 +251,7 @@ mod tests {
     }
 
     fn own_ends_after(life: &ProcessLife) -> u32 {
-        let mut ends = EndsInARow { all: 2, own: 2 };
+        let mut ends = EndsInARow { all: 2, own: 2, on_waiting: 0 };
         ends.count(Some(life));
         ends.own
     }
@@ -329,6 +347,19 @@ mod tests {
     }
 
     #[test]
+    fn waiting_commands_excuse_two_ends_in_a_row() {
+        let (mut life, mut ends) = (life(false), EndsInARow::default());
+        live(&mut life, 1, ProcessSigns { has_waiting_command: true, ..WORKS });
+
+        let own = [(); 3].map(|()| {
+            ends.count(Some(&life));
+            ends.own
+        });
+
+        assert_eq!(own, [0, 0, 1]);
+    }
+
+    #[test]
     fn a_login_is_remembered_after_the_connection_has_ended() {
         let away = ProcessSigns { lacks_connection: true, lacks_all_connections: true, ..WORKS };
         let mut life = life(false);
@@ -345,7 +376,8 @@ mod tests {
     fn the_pause_doubles_with_each_end_in_a_row_up_to_its_limit() {
         let (first, longest) = RESTART_AFTER;
 
-        let pauses = [1, 2, u32::MAX].map(|all| EndsInARow { all, own: 0 }.pause());
+        let pauses =
+            [1, 2, u32::MAX].map(|all| EndsInARow { all, ..EndsInARow::default() }.pause());
 
         assert_eq!(pauses, [first, 2 * first, longest]);
     }

@@ -10,6 +10,7 @@ use super::{
     life::{LOOK_EVERY, ProcessLife},
     overlap::Reports,
     readiness::ProcessClaims,
+    shell_status,
     tree::ProcessTree,
 };
 use crate::app::node::{ClaimBar, HeldEvents};
@@ -17,6 +18,9 @@ use apolo_base::log::warn;
 
 /// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
 pub(super) const FINISHES_FOR: Duration = Duration::from_secs(2);
+
+/// The status that a shell reports after SIGKILL.
+const KILLED: u8 = 137;
 
 /// A process of the bot.
 #[derive(Debug)]
@@ -53,6 +57,9 @@ impl StartedProcess {
                 }
                 () = sleep(LOOK_EVERY) => None,
             };
+            if matches!(status, Some(Ok(status)) if shell_status(status) == KILLED) {
+                self.claims.note_kill();
+            }
             let silent_for = self.life.observe(self.claims.signs(), Instant::now());
             if let Some(status) = status {
                 return Err(ProcessEnd::Exited(status));

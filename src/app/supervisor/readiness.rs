@@ -2,6 +2,8 @@
 
 use std::{future::pending, sync::Arc};
 
+use tokio::time::Instant;
+
 use super::life::ProcessSigns;
 use crate::app::node::{BotStart, ClaimBar, HeldEvents, OwnBotLink};
 use apolo_base::model::{BotShard, NodeId, SessionId};
@@ -35,6 +37,8 @@ impl ProcessClaims {
             lacks_all_connections: connections == 0,
             is_alone: node.is_some_and(OwnBotLink::is_alone),
             has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
+            has_waiting_command: node
+                .is_some_and(|it| it.connections.has_waiting_command(&self.start, Instant::now())),
             has_lease: node.is_none_or(|it| it.lease.holds()),
             has_guilds: self.is_ready() || !self.uses_gateway(),
             is_kept_waiting: self.is_spare() || self.waits_for(ClaimRequest::Guilds),
@@ -132,6 +136,11 @@ impl ProcessClaims {
                 return pending().await;
             }
         }
+    }
+
+    /// The process was killed from outside, so no command has crashed it.
+    pub(super) fn note_kill(&self) {
+        self.node.iter().for_each(|it| it.connections.note_signal(Instant::now()));
     }
 
     /// Gives the process no further claim.

@@ -46,4 +46,4 @@ pub use server::Server;
 #[cfg(feature = "simulation")]
 pub use server::SimulatedPort;
 pub use session::ending::{EndingSessions, HeldEvents};
-pub use supervised::{BotStart, ClaimBar, StartId, SupervisedConnections};
+pub use supervised::{BotStart, ClaimBar, StartId, SupervisedConnections, WithheldCommands};

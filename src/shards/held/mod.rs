@@ -135,7 +135,8 @@ pub enum HoldOutcome {
     Expired,
     /// An earlier command of its user was waiting, or its component is gone.
     Refused,
-    /// There was no room for it, or Discord has not confirmed the note or shown the clicked message.
+    /// There was no room for it, Discord has not confirmed the note or shown the clicked message, or it was withheld from
+    /// the process.
     Failed,
 }
 

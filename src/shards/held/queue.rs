@@ -153,6 +153,15 @@ impl<T> CommandQueue<T> {
         finished
     }
 
+    /// Gives up all unwritten commands, because the process must not get them. Returns their events.
+    pub fn withhold(&mut self, held: &HeldCommands) -> Vec<T> {
+        let give_up = |command: QueuedCommand<T>| {
+            held.give_up(command.interaction, HoldOutcome::Failed, Note::Retry);
+            command.event
+        };
+        std::mem::take(&mut self.unwritten).into_values().map(give_up).collect()
+    }
+
     /// Empties the queue. Returns the events that were written, and those that were not.
     pub fn close(&mut self, now: Instant) -> (Vec<T>, Vec<T>) {
         self.closed_at = Some(now);

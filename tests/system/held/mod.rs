@@ -1,5 +1,6 @@
 //! Commands that wait for real bots (`tests/libraries/held*`), judged by what their users finally see.
 
+mod crashes;
 mod machine;
 mod shares;
 
@@ -53,21 +54,9 @@ struct Round {
 
 impl HeldBot {
     async fn start(script: &'static str, settings: &[&str]) -> Option<Self> {
-        Script(script).can_run().then_some(())?;
-        let options = Options { tiny_guilds: true, ..small_bot(2, 0.0) };
-        let (shards, folder) = (options.recommended_shards, TempDir::new().expect("a folder"));
-        let discord = Simulator::start(options).await.expect("it starts");
-        discord.set_rest_limits(Some(RestLimits::default()));
-        let program =
-            if script.ends_with(".py") { place(".venv/bin/python") } else { "node".into() };
-        let [program, script, slow] =
-            [program, place(script), folder.path().join("slow")].map(|it| it.display().to_string());
-        let command = [PATIENT, "--log-level=info", "--", program.as_str(), script.as_str()];
-        let path = env::var("PATH").expect("every shell sets it");
-        let variables =
-            [("PATH", path.as_str()), ("SLOW", slow.as_str()), ("BOTS_OWN_TOKEN", TOKEN)];
-        let nodes =
-            Nodes::launch_on(discord, shards, 1, &[settings, &command[..]].concat(), &variables);
+        let folder = TempDir::new().expect("a folder");
+        let slow = folder.path().join("slow").display().to_string();
+        let nodes = launch(script, 1, settings, &[("SLOW", &slow)]).await?;
         let mut this = Self { nodes, folder, guilds: Vec::new(), user: Cell::new(1 << 40) };
         this.until("the bot is ready", async || !this.reported("ready").is_empty()).await;
         this.guilds = this.nodes.guilds();
@@ -78,10 +67,8 @@ impl HeldBot {
         assert!(holds_within(DEADLINE, holds).await, "not in time: {what}\n{}", self.nodes.log(0));
     }
 
-    /// The rest of each line of the bot that begins with this word.
     fn reported(&self, word: &str) -> Vec<String> {
-        let (log, start) = (self.nodes.log(0), format!("{word} "));
-        log.lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+        reported(&self.nodes.log(0), word)
     }
 
     /// Kills the bot, whose next starts take so many seconds.
@@ -171,6 +158,32 @@ impl HeldBot {
         });
         shown.collect::<Vec<_>>().join(" + ")
     }
+}
+
+/// Starts nodes that run a script. `None` if that can't run here.
+async fn launch(
+    script: &'static str,
+    count: usize,
+    settings: &[&str],
+    variables: &[(&str, &str)],
+) -> Option<Nodes> {
+    Script(script).can_run().then_some(())?;
+    let options = Options { tiny_guilds: true, ..small_bot(2, 0.0) };
+    let shards = options.recommended_shards;
+    let discord = Simulator::start(options).await.expect("it starts");
+    discord.set_rest_limits(Some(RestLimits::default()));
+    let program = if script.ends_with(".py") { place(".venv/bin/python") } else { "node".into() };
+    let [program, script] = [program, place(script)].map(|it| it.display().to_string());
+    let command = [PATIENT, "--log-level=info", "--", program.as_str(), script.as_str()];
+    let path = env::var("PATH").expect("every shell sets it");
+    let variables = [&[("PATH", path.as_str()), ("BOTS_OWN_TOKEN", TOKEN)], variables].concat();
+    Some(Nodes::launch_on(discord, shards, count, &[settings, &command[..]].concat(), &variables))
+}
+
+/// The rest of each line of the bot that begins with this word.
+fn reported(log: &str, word: &str) -> Vec<String> {
+    let start = format!("{word} ");
+    log.lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
 }
 
 fn command(discord: &Simulator, guild: GuildId, user: u64, name: &str) -> u64 {

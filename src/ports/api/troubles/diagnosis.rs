@@ -61,6 +61,9 @@ pub enum NodeDiagnosis<'a> {
     BotSilent { silent_for: Duration },
     BotDisplaced,
     ClientSlow,
+    UnheldWithheld,
+    HeldWithheld,
+    RestBypassed,
     CopyFailed { why: &'a str, stops_update: bool },
     Release { obstacle: String, has_failed: bool },
 
@@ -324,6 +327,26 @@ impl NodeDiagnosis<'_> {
                      fewer intents"
                 );
                 (Kind::ClientSlow, Degraded, text)
+            }
+            Self::UnheldWithheld => {
+                let text = format!(
+                    "the bot at {node} has crashed after commands that had waited for it, so such commands are dropped \
+                     unless they are held, until a process has worked for a minute"
+                );
+                (Kind::CommandsWithheld, Degraded, text)
+            }
+            Self::HeldWithheld => {
+                let text = format!(
+                    "the bot at {node} has crashed twice after commands that had waited for it, so it gets no held \
+                     commands until a deploy, or for an hour"
+                );
+                (Kind::CommandsWithheld, Degraded, text)
+            }
+            Self::RestBypassed => {
+                let text = format!(
+                    "the REST requests of the bot at {node} bypass the node, so its held commands can't run"
+                );
+                (Kind::RestBypassed, Degraded, text)
             }
             Self::CopyFailed { why, stops_update } => {
                 let (level, advice) = if stops_update {

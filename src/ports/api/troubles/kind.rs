@@ -40,6 +40,7 @@ pub enum TroubleKind {
     Bypassed,
     ClientSlow,
     Commands,
+    CommandsWithheld,
     CopiedData,
     CopyFailed,
     DeployFailed,
@@ -65,6 +66,7 @@ pub enum TroubleKind {
     PayloadSkipped,
     RestAlone,
     RestBanned,
+    RestBypassed,
     RestInvalid,
     ResumeRefused,
     ShardsDown,
@@ -144,6 +146,10 @@ impl TroubleKind {
             Consumers => plain.explains(&[&[ShardsUnstarted]]),
             ShardsDown | ShardsUnstarted => plain.step("See `apolo shards`."),
             Commands => plain.step("See `apolo logs`."),
+            CommandsWithheld => {
+                plain.step("Catch the errors of its answers, and run `apolo deploy`.")
+            }
+            RestBypassed => plain.step("Remove its REST proxy, or `--hold-commands`."),
             BotShardEnded => plain.with_error(),
             NoApi | CopyFailed => plain.shared(),
             Behind | BotAwaited | BotDisplaced | Bypassed | ClientSlow | CopiedData

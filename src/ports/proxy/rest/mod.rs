@@ -20,7 +20,7 @@ use reqwest::Body;
 use serde_json::{Value, json};
 use tokio::{
     sync::{broadcast, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use url::Url;
@@ -144,6 +144,11 @@ impl Rest {
             }
             route => route,
         };
+        // Discord requires this header, and apolo's own probes lack it.
+        let is_library = headers.contains_key(header::USER_AGENT);
+        if is_library && self.port.kind == PortKind::Gateway && !matches!(route, Route::Unknown) {
+            self.port.supervised.note_api_request(Instant::now());
+        }
         match route {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),

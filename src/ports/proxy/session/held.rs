@@ -21,7 +21,7 @@ const SETTLES_FOR: Duration = Duration::from_secs(3);
 pub(super) struct SessionCommands {
     pub(super) queue: CommandQueue<WrittenEvent>,
     /// Since when the process has all its guilds.
-    loaded_at: Option<Instant>,
+    pub(super) loaded_at: Option<Instant>,
     /// How many interactions were too old for the process, until it has settled.
     pub(super) missed: u64,
     has_settled: bool,
@@ -57,7 +57,9 @@ impl BotSession<'_, '_> {
         }
         let is_loaded = self.life.is_live() && !self.subscriptions.lacks_guilds();
         self.held.loaded_at = is_loaded.then(|| self.held.loaded_at.unwrap_or(now));
-        if !self.held.has_settled && self.is_settled(now) {
+        let has_just_settled = !self.held.has_settled && self.is_settled(now);
+        self.follow_bypass(has_just_settled);
+        if has_just_settled {
             self.held.has_settled = true;
             if self.held.missed > 0 && self.gateway.runs_bot && self.gateway.held.is_none() {
                 warn!(
@@ -90,10 +92,15 @@ impl BotSession<'_, '_> {
             return;
         };
         let now = Instant::now();
+        if self.is_settled(now) && !self.gets_held(now) {
+            self.subscriptions.handle(self.held.queue.withhold(held));
+            return self.acknowledge_news();
+        }
         while self.is_settled(now)
             && self.progress.has_room()
             && let Some(raw) = self.held.queue.write_next(held, now)
         {
+            self.note_waiting_command(now);
             self.share(ShardId(0), || NewsContent::Held(raw.clone()));
             let event = Event::undecoded(EventName::new("INTERACTION_CREATE"), raw);
             let data = event.data().unwrap_or("null");

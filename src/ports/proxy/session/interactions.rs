@@ -1,4 +1,4 @@
-//! Decides which interactions a process can still answer. Pure.
+//! Decides which interactions a process can still answer, and which have waited for its start. Pure.
 
 use std::time::Duration;
 
@@ -10,17 +10,59 @@ use apolo_shards::backlog::WaitingEvent;
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
 
+/// An interaction has waited if it came this long before its process got events. A younger one leaves most of the time.
+const WAITING_FROM: Duration = Duration::from_millis(500);
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InteractionFilter {
     /// When the session began.
     began: Instant,
     /// Whether nothing is known about the last events of the session before.
     follows_loss: bool,
+    start: ProcessStart,
+}
+
+/// When a process began to get events.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum ProcessStart {
+    Awaited,
+    At(Instant),
+    /// Before this session.
+    Earlier,
 }
 
 impl InteractionFilter {
     pub(super) const fn new(began: Instant, follows_loss: bool) -> Self {
-        Self { began, follows_loss }
+        Self { began, follows_loss, start: ProcessStart::Awaited }
+    }
+
+    /// The process gets events. Only the first call counts, and reads the clock.
+    pub(super) fn note_start(&mut self, now: impl FnOnce() -> Instant) {
+        if self.start == ProcessStart::Awaited {
+            self.start = ProcessStart::At(now());
+        }
+    }
+
+    /// The process is not new, so no interaction has waited for its start.
+    pub(super) const fn note_earlier_start(&mut self) {
+        self.start = ProcessStart::Earlier;
+    }
+
+    /// Whether an interaction came well before a new process began to get events.
+    pub(super) fn has_waited(
+        &self,
+        event: &WaitingEvent,
+        data: &str,
+        now: Instant,
+        interactions: &Interactions,
+    ) -> bool {
+        let served_for = match self.start {
+            ProcessStart::Awaited => Duration::ZERO,
+            ProcessStart::At(start) => now.duration_since(start),
+            ProcessStart::Earlier => return false,
+        };
+        let waited = Duration::from_millis(event.waited_ms.into());
+        interactions.age(data, waited, now).max(waited) > served_for + WAITING_FROM
     }
 
     /// Whether an interaction is too old, or may have been answered before this session. One that Discord sends late
@@ -75,6 +117,24 @@ mod tests {
         assert!(is_dropped(&live, 3_001, 0, false));
         assert!(!is_dropped(&live, 9_000, 60_000, false), "Discord has sent it late");
         assert!(is_dropped(&WaitingEvent { waited_ms: 3_001, ..live }, 0, 60_000, false));
+    }
+
+    #[test]
+    fn only_an_interaction_from_well_before_the_start_of_a_new_process_has_waited() {
+        let (began, second) = (Instant::now(), Duration::from_secs(1));
+        let has_waited = |filter: InteractionFilter, waited_ms| {
+            let event = WaitingEvent { waited_ms, ..event("INTERACTION_CREATE", 1) };
+            filter.has_waited(&event, "{}", began + second, &Interactions::default())
+        };
+        let [starting, mut started, mut resumed] = [InteractionFilter::new(began, false); 3];
+
+        started.note_start(|| began);
+        started.note_start(|| began + second);
+        resumed.note_earlier_start();
+
+        assert_eq!([500, 501].map(|ms| has_waited(starting, ms)), [false, true]);
+        assert_eq!([1_500, 1_501].map(|ms| has_waited(started, ms)), [false, true]);
+        assert!(!has_waited(resumed, 2_900));
     }
 
     #[test]

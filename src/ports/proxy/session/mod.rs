@@ -16,7 +16,7 @@
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
-//! `held` writes the commands that have waited for the process.
+//! `held` writes the commands that have waited for the process, unless `waiting` withholds them.
 //! `subscribe` also follows a resharding, and `ending` prepares for the end of a supervised process.
 //! `extra` serves a client without a claim, and `memory` takes a process from one role to the next.
 
@@ -41,6 +41,7 @@ mod ready;
 mod release;
 mod subscribe;
 mod subscriptions;
+mod waiting;
 mod write;
 
 use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
@@ -78,6 +79,7 @@ use progress::ReadProgress;
 use release::ClaimReports;
 use subscribe::{OldCallServers, awaits_intent};
 use subscriptions::Subscriptions;
+use waiting::SessionWaiting;
 pub(super) use {extra::ExtraClient, life::LEASE_MISSED_MAX, memory::ProcessMemory};
 
 /// How often a session acknowledges events, and checks where its shards are.
@@ -119,6 +121,7 @@ pub(super) struct BotSession<'a, 'c> {
     loads: Loads,
     interactions: InteractionFilter,
     held: SessionCommands,
+    waiting: SessionWaiting,
     knowledge: ProcessKnowledge,
     progress: ReadProgress,
     /// The journal's position of the last event that an earlier process has had.
@@ -179,6 +182,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             loads: Loads::default(),
             interactions: InteractionFilter::new(now, claim.follows_loss),
             held: SessionCommands::default(),
+            waiting: SessionWaiting::default(),
             knowledge: ProcessKnowledge::new(library, intents, calls),
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             last_repeat: 0,
@@ -188,6 +192,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
             presence: ShownPresence::new(&claim, gateway.presence.as_ref(), &state),
             claim,
         };
+        if session.life.is_live() {
+            session.interactions.note_earlier_start();
+        }
         if let Some(known) = known {
             session.remember(known, now);
         }
@@ -304,6 +311,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.write_waiting();
         // This notices at once if the process had no guilds to read.
         self.advance_phase()?;
+        if self.life.has_started() {
+            self.interactions.note_start(Instant::now);
+        }
         // A node's sessions check together, so the answers to their pings wake it once.
         if is_check
             || self.needs_acknowledgement
@@ -392,6 +402,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if self.life.is_assisting() {
             return Ok(());
         }
+        self.follow_work(now);
         self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
         self.old_calls.follow(self.claim.process.bot_shard, &state, &self.gateway.relay);
         if self.reports.is_empty() {

@@ -77,8 +77,9 @@ impl BotSession<'_, '_> {
                     break Err(BotDisconnect::Gone);
                 }
                 EndStep::AwaitResume(end) => {
+                    let gone_at = (end == BotDisconnect::Gone).then(Instant::now);
                     self.close_broken(end).await;
-                    self.wait_for_resume().await;
+                    self.wait_for_resume(gone_at).await;
                     break Err(BotDisconnect::Gone);
                 }
                 EndStep::Leave => {
@@ -135,8 +136,9 @@ impl BotSession<'_, '_> {
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
-    /// Keeps the session while its process may resume it, which tells exactly what it has got.
-    async fn wait_for_resume(&mut self) {
+    /// Keeps the session while its process may resume it, which tells exactly what it has got. `gone_at` is set if the
+    /// process has ended the connection.
+    async fn wait_for_resume(&mut self, gone_at: Option<Instant>) {
         let (broken, mut changes) = (Instant::now(), self.gateway.relay.claim_changes());
         self.report(ClaimChange::Broken);
         loop {
@@ -170,6 +172,9 @@ impl BotSession<'_, '_> {
                 }
             };
             if is_over {
+                if let Some(end) = gone_at {
+                    self.count_crash(end);
+                }
                 return self.end_claim(LastMessage::Crashed).await;
             }
         }

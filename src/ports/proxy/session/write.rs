@@ -123,9 +123,14 @@ impl BotSession<'_, '_> {
         }
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
         let (name, data) = (payload.name(), payload.data().unwrap_or("null"));
-        if name == "INTERACTION_CREATE"
-            && (self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions)
-                || self.may_have_been_held(&event, data, now))
+        let (is_interaction, interactions) =
+            (name == "INTERACTION_CREATE", &self.gateway.interactions);
+        let is_waiting =
+            is_interaction && self.interactions.has_waited(&event, data, now, interactions);
+        if is_interaction
+            && (self.interactions.is_unanswerable(&event, data, now, interactions)
+                || self.may_have_been_held(&event, data, now)
+                || is_waiting && !self.gets_unheld(now))
         {
             self.held.missed += 1;
             let backlogs = self.gateway.relay.backlogs();
@@ -142,7 +147,10 @@ impl BotSession<'_, '_> {
             self.knowledge.event(shard, self.shards, &event, data, now);
         self.apply(before);
         let Some(mut data) = data else { return self.progress.pass_over(written) };
-        if name == "INTERACTION_CREATE" {
+        if is_waiting {
+            self.note_waiting_command(now);
+        }
+        if is_interaction {
             self.gateway.interactions.written(&data);
             self.held.queue.note_live(&event.raw, now);
             if let Some(mended) = self.gateway.held.as_ref().and_then(|_| with_interaction(&data)) {

@@ -7,10 +7,13 @@
 mod clients;
 mod dispatched;
 mod starts;
+mod waiting;
 
 pub(super) use clients::{ClientOrigin, NewsContent, OwnClient, SharedCommand, SharedNews};
 pub(super) use dispatched::DispatchFile;
 pub use starts::{BotStart, StartId};
+pub(super) use waiting::Exposure;
+pub use waiting::WithheldCommands;
 
 use std::{
     collections::BTreeSet,
@@ -45,6 +48,7 @@ pub struct SupervisedConnections {
     overflowed_at: Arc<Mutex<Option<Instant>>>,
     /// Until when a process that has not connected yet waits to repeat a request.
     retries_at: Arc<Mutex<Option<Instant>>>,
+    waiting: Arc<waiting::WaitingRisks>,
 }
 
 type MeasuredCopy = (Option<BotShard>, watch::Receiver<Option<CopyUsage>>);
@@ -189,6 +193,7 @@ impl SupervisedConnections {
     /// Keeps a process that has to end from displacing its successor. Connections without an id wait too.
     #[must_use]
     pub fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
+        self.note_signal(Instant::now());
         let (bar, mut bars) = (Arc::new(ClaimBar { shard, start }), self.bars.lock().unpoisoned());
         bars.retain(|it| it.strong_count() > 0);
         bars.push(Arc::downgrade(&bar));

@@ -28,10 +28,12 @@ pub struct BotStart {
     pub id: StartId,
     /// `None` stands for all bot shards.
     pub shard: Option<BotShard>,
-    began: Instant,
+    pub(super) began: Instant,
     /// The sessions of other processes. Some are added only while a deploy runs two starts.
     foreign: Mutex<HashSet<SessionId>>,
     has_crashed_on_repeats: AtomicBool,
+    /// When one of its processes has last got a waiting command.
+    pub(super) waiting_command_at: Mutex<Option<Instant>>,
     pub(super) clients: Arc<Mutex<StartClients>>,
 }
 
@@ -45,6 +47,7 @@ impl BotStart {
             began: Instant::now(),
             foreign,
             has_crashed_on_repeats,
+            waiting_command_at: Mutex::default(),
             clients,
         })
     }

@@ -252,6 +252,20 @@ async fn a_process_has_four_unanswered_commands_in_their_order_and_none_after_it
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_command_that_is_withheld_fails_and_its_user_is_asked_to_try_again() {
+    let (discord, mut queue) = (FakeDiscord::default(), CommandQueue::<u64>::default());
+    let held = discord.node();
+    queue.push(1, marked(&held, payload(1, 1, COMMAND)).await, Duration::ZERO, Instant::now());
+
+    let withheld = queue.withhold(&held);
+
+    held.finish().await;
+    assert_eq!((withheld, queue.write_next(&held, Instant::now())), (vec![1], None));
+    assert_eq!(held.total(HoldOutcome::Failed), 1);
+    assert_eq!(discord.shown(), ["(The bot is back)"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_429_no_note_is_sent_for_ten_seconds() {
     let discord = FakeDiscord::default();
     let held = discord.node();

@@ -77,6 +77,7 @@ habits! {
     saves_at_sigint
     has_a_web_port
     ignores_early_commands
+    catches_no_errors
     uses_a_proxy
     forks_workers
     has_a_detached_child

@@ -231,6 +231,8 @@ impl HealthMonitor {
             bot_awaits_discord: self.connections.awaits_discord(now),
             has_displaced_bot: self.connections.has_displaced(),
             has_slow_client: self.connections.has_overflowed(now),
+            withheld_commands: self.connections.withheld_commands(now),
+            bot_bypasses_api: self.connections.has_api_bypass(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
             ..NodeSigns::of_the_disk(&self.pulse)

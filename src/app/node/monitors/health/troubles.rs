@@ -4,6 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use super::wire::NodeSigns;
 use apolo_ports::api::{Diagnosis, NodeDiagnosis, Trouble};
+use apolo_ports::proxy::WithheldCommands;
 
 /// A node of which nothing was heard for this long is silent. News through another node may be two rounds old.
 pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);
@@ -110,6 +111,11 @@ impl ObservedNode {
             self.of_its_bot(),
             signs.has_displaced_bot.then_some(NodeDiagnosis::BotDisplaced),
             signs.has_slow_client.then_some(NodeDiagnosis::ClientSlow),
+            signs.withheld_commands.map(|it| match it {
+                WithheldCommands::Unheld => NodeDiagnosis::UnheldWithheld,
+                WithheldCommands::All => NodeDiagnosis::HeldWithheld,
+            }),
+            signs.bot_bypasses_api.then_some(NodeDiagnosis::RestBypassed),
             signs.starved_percent.map(|percent| NodeDiagnosis::Starved { percent }),
             signs.paused_ms.map(|ms| NodeDiagnosis::Paused { lasted: Duration::from_millis(ms) }),
             signs.renews_sessions.then_some(NodeDiagnosis::NewSessions),

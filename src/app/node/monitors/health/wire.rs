@@ -6,6 +6,7 @@ use super::{crashes::RestartCounts, losses::RecentLoss};
 use apolo_base::model::{CopyUsage, NodeId, whole_millis};
 use apolo_consensus::store::Pulse;
 use apolo_discord::gateway::InteractionRow;
+use apolo_ports::proxy::WithheldCommands;
 
 /// How far a node's interactions have been read.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -60,6 +61,12 @@ pub(super) struct NodeSigns {
     /// Whether an extra client there has lately lost events that it had not read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_slow_client: bool,
+    /// Which waiting commands its processes do not get, after crashes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) withheld_commands: Option<WithheldCommands>,
+    /// Whether a process there gets no held commands, because its REST requests go elsewhere.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bot_bypasses_api: bool,
     /// How long the bot's last start took, as far as the node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_start_ms: Option<u64>,

@@ -1,0 +1,81 @@
+//! Decides which waiting commands a process gets, and reports what becomes of it (`supervised/waiting.rs`).
+//!
+//! A command is **waiting** if it is held, or if it came well before a new process began to get events.
+
+use std::{sync::Weak, time::Duration};
+
+use tokio::time::Instant;
+
+use super::BotSession;
+use crate::proxy::supervised::{Exposure, WithheldCommands};
+use apolo_base::log::warn;
+
+/// How long a process must work before its successors get all waiting commands again.
+const WORKS_AFTER: Duration = Duration::from_secs(60);
+
+/// What a session knows about its process and waiting commands.
+#[derive(Debug, Default)]
+pub(super) struct SessionWaiting {
+    /// When the process has last got one.
+    got_at: Option<Instant>,
+    /// Set while its REST requests bypass this node.
+    bypass: Option<Weak<()>>,
+}
+
+impl BotSession<'_, '_> {
+    /// Whether the process may get a waiting command that is not held.
+    pub(super) fn gets_unheld(&self, now: Instant) -> bool {
+        self.gateway.supervised.withheld_commands(now).is_none()
+    }
+
+    /// Whether it may get held commands.
+    pub(super) fn gets_held(&self, now: Instant) -> bool {
+        let supervised = &self.gateway.supervised;
+        supervised.withheld_commands(now) != Some(WithheldCommands::All)
+            && supervised.uses_api(&self.claim.process)
+    }
+
+    pub(super) fn note_waiting_command(&mut self, now: Instant) {
+        self.waiting.got_at = Some(now);
+        self.gateway.supervised.note_waiting_command(&self.claim.process, now);
+    }
+
+    /// Notices that the process has worked for long enough. Call it periodically.
+    pub(super) fn follow_work(&mut self, now: Instant) {
+        let is_old = self.held.loaded_at.is_some_and(|at| now >= at + WORKS_AFTER);
+        if is_old && !self.progress.journal().is_stalled(now) {
+            self.gateway.supervised.note_work(self.began);
+        }
+    }
+
+    /// Tells the owner of a bot that could not answer a held command, before the first one fails. Call it periodically.
+    pub(super) fn follow_bypass(&mut self, has_just_settled: bool) {
+        let supervised = &self.gateway.supervised;
+        if self.gateway.held.is_none() || !has_just_settled && self.waiting.bypass.is_none() {
+            return;
+        }
+        if supervised.uses_api(&self.claim.process) {
+            self.waiting.bypass = None;
+        } else if self.waiting.bypass.replace(supervised.bypassing()).is_none() {
+            warn!(
+                "the bot's REST requests bypass this node, so it gets no held commands; remove its REST proxy, or `--hold-commands`"
+            );
+        }
+    }
+
+    /// The connection has broken at `end`, and its process has not come back.
+    pub(super) fn count_crash(&self, end: Instant) {
+        let Some(at) = self.waiting.got_at else { return };
+        let got = Exposure { connected_at: self.began, at };
+        let bot_shard = self.claim.process.bot_shard;
+        match self.gateway.supervised.count_crash(got, end) {
+            Some(WithheldCommands::Unheld) => {
+                warn!(%bot_shard, "the bot has crashed after commands that had waited for it, so the next processes get only held ones, until one has worked for a minute; handle the errors of its answers");
+            }
+            Some(WithheldCommands::All) => {
+                warn!(%bot_shard, "the bot has crashed again after commands that had waited for it, so it gets no held ones either, until a deploy or for an hour; handle the errors of its answers");
+            }
+            None => {}
+        }
+    }
+}
