@@ -284,7 +284,7 @@ impl Plan {
             self.habits.has_manager = random.random();
             let after_ready = Some(Duration::from_secs(one_of(random, &[0, 0, 3])));
             let stays = one_of(random, &[None, None, Some(Duration::from_secs(2))]);
-            let client = SecondClient { intents: 0, after_ready, stays };
+            let client = SecondClient { after_ready, stays, ..SecondClient::default() };
             self.habits.second_client = random.random_bool(SECOND_CLIENT_SHARE).then_some(client);
         }
     }

@@ -13,7 +13,7 @@ use super::{
     life::EndsInARow,
     overlap::{Conflict, Overlap, REPORTS_EVERY, Reports, new_code_error},
     process::{FINISHES_FOR, ProcessEnd, StartedProcess},
-    readiness::ProcessClaims,
+    readiness::{ProcessClaims, ShardSession},
     restart::Supervision,
 };
 use apolo_base::config::DeployOrder;
@@ -27,8 +27,11 @@ const READY_WITHIN: Duration = Duration::from_mins(15);
 /// timers run meanwhile, so this is short.
 const TRIAL: Duration = Duration::from_secs(5);
 
-/// How often a trial may begin. Forks of one file may displace each other for ever.
-const TRIALS_MAX: usize = 4;
+/// How often a trial may begin. A manager may replace its children for ever.
+const TRIALS_MAX: usize = 8;
+
+/// How long a new process that has logged out may take to log in again. It would count as hung after 20 s.
+const NEXT_LOGIN_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long a failed deploy waits for the old process to identify again. Without the scripts, the next deploy would take
 /// that IDENTIFY for its new process.
@@ -398,7 +401,9 @@ pub(super) async fn try_process(
         }
         let tried = new.claims.connected();
         match pass_trial(new).await {
-            Err(DeployError::Disconnected) if new.claims.has_replaced(&tried) => {
+            Err(DeployError::Disconnected)
+                if goes_on(new, &tried).await.map_err(DeployError::EndedOnTrial)? =>
+            {
                 info!("another client of the new process takes over, so its trial begins anew");
             }
             result => return result,
@@ -421,7 +426,9 @@ async fn reach(
                 .await
                 .map_err(DeployError::Ended)?;
             // A manager would start its child again and again.
-            if new.claims.connections() < before.len() && !new.claims.has_replaced(&before) {
+            if new.claims.connections() < before.len()
+                && !goes_on(new, &before).await.map_err(DeployError::Ended)?
+            {
                 let end =
                     timeout(EXITS_WITHIN, new.until(|_| false)).await.ok().and_then(Result::err);
                 return Err(end.map_or(DeployError::NeverReady, DeployError::Ended));
@@ -437,6 +444,17 @@ async fn reach(
     }
 }
 
+/// Whether another client carries on for those of these sessions that have ended. A script may log in and out before the
+/// bot itself logs in.
+async fn goes_on(new: &mut StartedProcess, earlier: &[ShardSession]) -> Result<bool, ProcessEnd> {
+    if !new.claims.has_logged_out(earlier) {
+        return Ok(new.claims.has_replaced(earlier));
+    }
+    new.claims.allow_takeovers().await;
+    let next = timeout(NEXT_LOGIN_WITHIN, new.until(|it| it.start.has_client())).await;
+    next.map_or(Ok(false), |logged_in| logged_in.map(|()| true))
+}
+
 /// A wrapper or a sharding manager may outlive the process that has crashed, so the connection counts too.
 pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployError> {
     let (was_ready, reports) = (new.claims.is_ready(), Reports::of(Some(&*new)));
@@ -446,8 +464,11 @@ pub(super) async fn pass_trial(new: &mut StartedProcess) -> Result<(), DeployErr
     }
     // A process whose event loop is blocked keeps its connection.
     let has_answered = new.claims.ask_for_pongs();
-    let is_over =
-        |it: &_| has_answered() || is_gone(it) || is_planted(PlantedFault::UnansweredTrial);
+    let is_over = |it: &ProcessClaims| {
+        has_answered() && !it.start.has_untried_client(TRIAL, Instant::now())
+            || is_gone(it)
+            || is_planted(PlantedFault::UnansweredTrial)
+    };
     let over = timeout(READY_WITHIN, new.until(is_over)).await;
     over.map_err(|_| DeployError::Late)?.map_err(DeployError::EndedOnTrial)?;
     let ProcessReport { code_error, other_error, .. } = reports.read().await;

@@ -33,7 +33,8 @@ impl ProcessClaims {
             claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process)).count();
         let connections = self.connections() + waiting;
         ProcessSigns {
-            lacks_connection: self.needed(&claims).is_none_or(|it| connections < it),
+            lacks_connection: self.needed(&claims).is_none_or(|it| connections < it)
+                && !self.start.has_successor(),
             lacks_all_connections: connections == 0,
             is_alone: node.is_some_and(OwnBotLink::is_alone),
             has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
@@ -70,14 +71,30 @@ impl ProcessClaims {
         connected.map(|it| (it.process.bot_shard, it.process.session.clone())).collect()
     }
 
-    /// Whether it has lost some of these sessions, and only to other connections of its own.
+    /// Whether it has lost some of these sessions, and other connections of its own go on.
     pub(super) fn has_replaced(&self, earlier: &[ShardSession]) -> bool {
         let claims = self.all();
         let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
         let taking = own.filter(|it| it.request == ClaimRequest::Takeover);
         let mut present = self.connected();
         present.extend(taking.map(|it| (it.process.bot_shard, it.process.session.clone())));
-        are_replaced(earlier, &present)
+        let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
+        lost.peek().is_some() && lost.all(|(_, session)| self.start.can_do_without(session))
+            || are_replaced(earlier, &present)
+    }
+
+    /// Whether it has lost some of these sessions, and has ended each of them itself.
+    pub(super) fn has_logged_out(&self, earlier: &[ShardSession]) -> bool {
+        let present = self.connected();
+        let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
+        lost.peek().is_some() && lost.all(|(_, session)| self.start.has_logged_out(session))
+    }
+
+    /// Lets its next client take over, although the old process has returned meanwhile.
+    pub(super) async fn allow_takeovers(&self) {
+        if let Some(node) = &self.node {
+            node.allow_takeovers().await;
+        }
     }
 
     /// Says whether the process has identified, even if it is barred.

@@ -16,7 +16,7 @@ use super::{
         socket::{BotMessage, BotSocket},
     },
     session::{BotSession, ExtraClient, LEASE_MISSED_MAX, ProcessMemory},
-    supervised::DispatchFile,
+    supervised::{Departure, DispatchFile},
     traffic,
 };
 use crate::relay::OwnTicket;
@@ -65,6 +65,9 @@ impl<'a> GatewayConnection<'a> {
         // In this task, each write would wake the task itself, and tokio then wakes another thread too.
         let _io = AbortOnDropHandle::new(tokio::spawn(io));
         let Err(end) = Box::pin(connection.talk()).await;
+        if let Some(client) = connection.client.as_ref().filter(|_| end == BotDisconnect::Done) {
+            client.role.leave(Departure::Logout);
+        }
         // A library would connect again at once, for as long as its process is barred.
         if let Some(wanted) =
             connection.wanted.take().filter(|_| matches!(end, BotDisconnect::Stopping))
@@ -103,8 +106,13 @@ impl<'a> GatewayConnection<'a> {
     /// Serves a process in each role that it gets, until it has to identify again.
     async fn serve_process(&mut self, opening: Opening) -> Result<(), BotDisconnect> {
         let mut ticket = self.gateway.relay.ticket();
+        let mut fields = None;
         let (mut memory, mut asking, resumed_at) = match opening {
-            Opening::Identify(it) => (ProcessMemory::Empty, Some(self.identify(*it)?), None),
+            Opening::Identify(it) => {
+                let process;
+                (process, fields) = self.identify(*it)?;
+                (ProcessMemory::Empty, Some(process), None)
+            }
             Opening::Resume(it) => {
                 (ProcessMemory::Unknown, None, Some(self.resume(&ticket, it).await?))
             }
@@ -112,7 +120,7 @@ impl<'a> GatewayConnection<'a> {
         loop {
             // 1. Let the process wait for its bot shard.
             let waits = match asking.take() {
-                Some((process, fields)) => self.ask(&ticket, process, fields).await?,
+                Some(process) => self.ask(&ticket, process, &mut fields).await?,
                 None => true,
             };
             let turn = if waits { self.claim(&ticket).await? } else { Turn::Extra };
@@ -126,9 +134,12 @@ impl<'a> GatewayConnection<'a> {
                     ticket = self.gateway.relay.ticket();
                     let mut client = self.client.take().expect("only such a client gives way");
                     self.gateway.supervised.forget(&self.socket.answers);
-                    memory = Box::pin(ExtraClient::new(self, &mut client, memory).run()).await?;
-                    asking = Some((client.role.process().clone(), None));
+                    let served = Box::pin(ExtraClient::new(self, &mut client, memory).run()).await;
+                    // A dashboard that stands in for the bot must not change the bot's mobile status.
+                    fields.take_if(|_| !client.role.has_most_intents());
+                    asking = Some(client.role.process().clone());
                     self.client = Some(client);
+                    memory = served?;
                     continue;
                 }
                 Turn::Extra | Turn::Identify => return Ok(()),
@@ -206,9 +217,12 @@ impl<'a> GatewayConnection<'a> {
     }
 
     fn add_client(&mut self, process: &BotProcess) {
-        let (supervised, named) =
-            (&self.gateway.supervised, self.accepted.start.zip(self.accepted.origin));
-        self.client = named.and_then(|it| supervised.add_client(it, process, &self.socket.answers));
+        // The connection's last session leaves first, or it would count as another client.
+        self.client = None;
+        let (gateway, answers) = (self.gateway, &self.socket.answers);
+        let has_backlog = !gateway.relay.backlogs().time().is_zero();
+        self.client = (self.accepted.start.zip(self.accepted.origin))
+            .and_then(|named| gateway.supervised.add_client(named, process, answers, has_backlog));
     }
 
     /// Lets a process wait: first until its shards can serve it, so that it displaces no other in vain. Returns
@@ -217,9 +231,14 @@ impl<'a> GatewayConnection<'a> {
         &mut self,
         ticket: &OwnTicket,
         process: BotProcess,
-        fields: Option<IdentifyFields>,
+        fields: &mut Option<IdentifyFields>,
     ) -> Result<bool, BotDisconnect> {
         let (gateway, bot_shard) = (self.gateway, process.bot_shard);
+        if let Some(client) = self.client.as_ref().filter(|it| it.role.is_extra())
+            && (!client.role.has_rival() || self.may_displace(&process))
+        {
+            client.step_up(false);
+        }
         let role = self.client.as_ref().map(|it| it.role.clone());
         let gives_way = || role.as_ref().is_some_and(|it| it.gives_way());
         if gives_way() {
@@ -227,13 +246,13 @@ impl<'a> GatewayConnection<'a> {
         }
         gateway.supervised.begin(&process, self.accepted.start, &self.socket.answers);
         self.wanted = Some(bot_shard);
-        if let Some(fields) = fields {
+        if let Some(fields) = fields.take() {
             self.meanwhile(gateway.relay.note_identify(fields)).await?;
         }
         if !gateway.may_begin(&process).map_err(|it| self.refused(it))? {
             self.wait(ticket, process.clone(), ClaimRequest::Guilds).await?;
             let admitted = async {
-                while !gateway.may_begin(&process)? {
+                while !gateway.may_begin(&process)? && !gives_way() {
                     sleep(CHECK_EVERY).await;
                 }
                 Ok(())
@@ -285,6 +304,10 @@ impl<'a> GatewayConnection<'a> {
         self.client = None;
         if let Some(process) = waiter.map(|it| &it.process).or_else(held) {
             self.add_client(process);
+        }
+        if let Some(client) = &mut self.client {
+            client.missed.clear();
+            client.role.note_resume();
         }
         match waiter {
             // Without an answer, its library would connect again and again.

@@ -481,6 +481,7 @@ fn origin_of(request: &Request<Incoming>) -> Option<ClientOrigin> {
         process: parameter(request, "apolo_pid")?.parse().ok()?,
         thread: parameter(request, "apolo_thread")?.parse().ok()?,
         entry: u32::from_str_radix(parameter(request, "apolo_entry")?, 16).ok()?,
+        is_managed: parameter(request, "apolo_managed").is_some(),
     })
 }
 

@@ -14,6 +14,7 @@ use tokio::{
 use tokio_websockets::{ClientBuilder, CloseCode, Message, WebSocketStream};
 
 use super::process::{Habits, Process};
+use super::second_client::Place;
 use crate::simulation::checks::{Condition, check, events::Reader};
 use crate::simulation::discord::TOKEN;
 use crate::simulation::plan::millis;
@@ -71,7 +72,13 @@ impl Library {
                 client.run(process).await;
             }
         };
-        tokio::join!(Self::connect(process, habits), second);
+        let own = async {
+            if let Some(client) = habits.second_client.filter(|it| !it.leads_by.is_zero()) {
+                sleep(client.leads_by).await;
+            }
+            Self::connect(process, habits).await;
+        };
+        tokio::join!(own, second);
     }
 
     async fn connect(process: &'static Process, habits: Habits) {
@@ -106,7 +113,7 @@ impl Library {
 
     /// Returns when the connection has ended, or a heartbeat was not answered.
     async fn talk(&mut self, stream: DuplexStream) -> Option<()> {
-        let opening = open(self.process, !self.prepared_in().is_zero(), stream);
+        let opening = open(self.process, Place::Process, !self.prepared_in().is_zero(), stream);
         let (mut socket, hello) = timeout(HELLO_WITHIN, opening).await.ok()??;
         let beat_every = Duration::from_millis(hello["heartbeat_interval"].as_u64()?);
         let mut owes_report = hello["awaits_ready"] == true;
@@ -236,13 +243,14 @@ impl Library {
 /// Returns the WebSocket, and the data of its HELLO.
 pub(super) async fn open(
     process: &Process,
+    place: Place,
     is_starting: bool,
     stream: DuplexStream,
 ) -> Option<(Socket, Value)> {
     let child = process.id as u32 * 1_000 + *process.child.lock();
-    let start = process
-        .host
-        .map(|(_, id)| format!("&apolo_start={id}&apolo_pid={child}&apolo_thread=0&apolo_entry=1"));
+    let managed = if process.habits.lock().has_manager { "&apolo_managed=1" } else { "" };
+    let start =
+        process.host.map(|(_, id)| format!("&apolo_start={id}{}{managed}", place.origin(child)));
     let starting = if is_starting { "&apolo_starting=1" } else { "" };
     let url = format!("ws://node.invalid/?v=10{starting}{}", start.unwrap_or_default());
     let (mut socket, _) = ClientBuilder::new().uri(&url).ok()?.connect_on(stream).await.ok()?;

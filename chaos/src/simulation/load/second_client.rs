@@ -1,4 +1,4 @@
-//! A second client in a process of the bot, such as a dashboard's. It has fewer intents, and only follows the guilds.
+//! A second client in a process of the bot, such as a dashboard's. It only follows the guilds.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
@@ -27,8 +27,38 @@ pub(crate) struct SecondClient {
     pub(crate) intents: u64,
     /// It logs in this long after the bot's own client has first got all guilds, or else as soon as the process runs.
     pub(crate) after_ready: Option<Duration>,
+    /// The bot's own client logs in this long after the process runs.
+    pub(crate) leads_by: Duration,
     /// It logs out after this time, and does not come back.
     pub(crate) stays: Option<Duration>,
+    /// Whether it crashes instead.
+    pub(crate) crashes: bool,
+    pub(crate) place: Place,
+    /// Whether an event counts as handled when this client has got it.
+    pub(crate) answers: bool,
+}
+
+/// Where a client runs, seen from the bot's own.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Place {
+    #[default]
+    Process,
+    Thread,
+    Fork,
+    Program,
+}
+
+impl Place {
+    /// What the scripts would add to the gateway's URL.
+    pub(super) fn origin(self, bot_process: u32) -> String {
+        let (process, thread, entry) = match self {
+            Self::Process => (bot_process, 0, 1),
+            Self::Thread => (bot_process, 1, 1),
+            Self::Fork => (bot_process + 500, 0, 1),
+            Self::Program => (bot_process + 500, 0, 2),
+        };
+        format!("&apolo_pid={process}&apolo_thread={thread}&apolo_entry={entry}")
+    }
 }
 
 impl SecondClient {
@@ -52,7 +82,8 @@ impl SecondClient {
 
     /// `None` if the connection breaks.
     async fn talk(self, process: &'static Process, stream: DuplexStream) -> Option<()> {
-        let (mut socket, _) = timeout(HELLO_WITHIN, open(process, false, stream)).await.ok()??;
+        let (mut socket, _) =
+            timeout(HELLO_WITHIN, open(process, self.place, false, stream)).await.ok()??;
         let identify =
             json!({ "token": TOKEN, "shard": process.shard, "intents": 1 | self.intents });
         send(&mut socket, 2, identify.clone()).await?;
@@ -66,6 +97,9 @@ impl SecondClient {
                     continue;
                 }
                 () = &mut leaves => {
+                    if self.crashes {
+                        return Some(());
+                    }
                     return socket.send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")).await.ok();
                 }
             };
@@ -73,18 +107,27 @@ impl SecondClient {
                 last_events.clear();
                 send(&mut socket, 2, identify.clone()).await?;
             } else if let Some(name) = payload["t"].as_str() {
-                dispatch(process, name, &payload["d"], &mut last_events);
+                let event = dispatch(process, name, &payload["d"], &mut last_events);
+                if let Some(number) = event.filter(|_| self.answers) {
+                    process.world.events.lock().finish(number);
+                }
             }
         }
     }
 }
 
-fn dispatch(process: &Process, name: &str, data: &Value, last_events: &mut BTreeMap<GuildId, u64>) {
+/// Returns the number of a message or a role.
+fn dispatch(
+    process: &Process,
+    name: &str,
+    data: &Value,
+    last_events: &mut BTreeMap<GuildId, u64>,
+) -> Option<u64> {
     let Process { world, id, second_got, .. } = process;
     record::trace(&format!("second client of process {id}: {name}"));
     second_got.lock().names.push(name.to_owned());
     let event = world.events.lock().apply(Reader::SecondClient(*id), name, data);
-    let Some((guild, number, _)) = event else { return };
+    let (guild, number, _) = event?;
     record::count(SECOND_CLIENTS);
     second_got.lock().events.push(number);
     let before = last_events.insert(guild, number);
@@ -93,4 +136,5 @@ fn dispatch(process: &Process, name: &str, data: &Value, last_events: &mut BTree
             "the second client of process {id} gets event {number} of guild {guild} after {before:?}"
         )
     });
+    Some(number)
 }

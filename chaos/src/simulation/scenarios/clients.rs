@@ -4,8 +4,8 @@ use super::*;
 use crate::simulation::{checks::events::Reader, load::second_client::SecondClient};
 
 /// `GUILD_MESSAGES`, which the bot has too, and `GUILD_MESSAGE_REACTIONS`.
-const MESSAGES: u64 = 1 << 9;
-const REACTIONS: u64 = 1 << 10;
+pub(super) const MESSAGES: u64 = 1 << 9;
+pub(super) const REACTIONS: u64 = 1 << 10;
 
 impl Process {
     fn second_count(&self, name: &str) -> usize {
@@ -37,7 +37,7 @@ scenarios!(
     fn two_clients_both_get_events_through_a_crash_and_two_deploys(stage: &mut Stage) {
         let after_ready = Some(Duration::ZERO);
         stage.habits.second_client =
-            Some(SecondClient { intents: MESSAGES, after_ready, stays: None });
+            Some(SecondClient { intents: MESSAGES, after_ready, ..SecondClient::default() });
         let (run, bot, _) = stage.hosts(3, "");
         run.both_follow(3, bot);
 
@@ -72,12 +72,17 @@ scenarios!(
 
     fn a_client_with_more_intents_that_logs_in_and_out_costs_the_bot_no_event(stage: &mut Stage) {
         let (after_ready, stays) = (Some(seconds(5)), Some(seconds(3)));
-        stage.habits.second_client =
-            Some(SecondClient { intents: MESSAGES | REACTIONS, after_ready, stays });
+        stage.habits.second_client = Some(SecondClient {
+            intents: MESSAGES | REACTIONS,
+            after_ready,
+            stays,
+            ..SecondClient::default()
+        });
         let (run, bot, _) =
             stage.hosts(1, "--intents GUILDS,GUILD_MESSAGES,GUILD_MESSAGE_REACTIONS");
 
         run.logs(10, "this client gets the events of another");
+        run.logs(1, "so this one takes over");
         run.loses_nothing(1);
         run.logs(10, "so this one takes over");
 

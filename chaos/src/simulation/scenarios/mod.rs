@@ -13,6 +13,7 @@ macro_rules! scenarios {
 
 mod absence;
 mod buffers;
+mod client_pairs;
 mod clients;
 mod control;
 mod copies;
@@ -59,6 +60,7 @@ pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
     let all = [
         absence::ALL,
         buffers::ALL,
+        client_pairs::ALL,
         clients::ALL,
         control::ALL,
         copies::ALL,

@@ -16,6 +16,7 @@ use crate::proxy::{
 };
 use apolo_base::log::{debug, warn};
 use apolo_base::model::BotShard;
+use apolo_consensus::state::claims::BotProcess;
 
 /// What the server knows of a connection.
 #[derive(Debug)]
@@ -58,6 +59,15 @@ impl GatewayConnection<'_> {
         warn!(code, "a bot was refused: {advice}");
         self.accepted.refusals.note(&advice);
         BotDisconnect::Refused(code, reason)
+    }
+
+    /// Whether this is a good moment to take the claim from another client of the start. Its calls would end.
+    pub(in crate::proxy) fn may_displace(&self, process: &BotProcess) -> bool {
+        let (gateway, wanted) = (self.gateway, process.bot_shard);
+        let claims = gateway.relay.claims();
+        matches!(gateway.may_begin(process), Ok(true))
+            && !gateway.supervised.is_superseded(self.accepted.start, wanted, &claims)
+            && claims.rivals(wanted).all(|it| it.calls.is_empty())
     }
 
     /// Ends the connection. Tells the bot why, unless it has ended it itself.

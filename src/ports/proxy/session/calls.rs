@@ -209,6 +209,11 @@ pub(super) fn is_voice_command(frame: &str) -> bool {
     voice_command(frame).is_some()
 }
 
+/// Whether a command joins one.
+pub(super) fn joins_call(frame: &str) -> bool {
+    voice_command(frame).is_some_and(|it| it.channel_id.is_some())
+}
+
 fn voice_command(frame: &str) -> Option<VoiceState> {
     #[derive(Deserialize)]
     struct Frame {

@@ -8,7 +8,7 @@ use apolo_discord::gateway::Interactions;
 use apolo_shards::backlog::WaitingEvent;
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
-const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
+pub(super) const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
 
 /// An interaction has waited if it came this long before its process got events. A younger one leaves most of the time.
 const WAITING_FROM: Duration = Duration::from_millis(500);

@@ -18,7 +18,8 @@
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
 //! `held` writes the commands that have waited for the process, unless `waiting` withholds them.
 //! `subscribe` also follows a resharding, and `ending` prepares for the end of a supervised process.
-//! `extra` serves a client without a claim, and `memory` takes a process from one role to the next.
+//! `extra` serves a client without a claim, `succession` moves the claim to such a client, and `memory` takes a process from
+//! one role to the next.
 
 mod calls;
 mod commands;
@@ -41,6 +42,7 @@ mod ready;
 mod release;
 mod subscribe;
 mod subscriptions;
+mod succession;
 mod waiting;
 mod write;
 
@@ -58,7 +60,7 @@ use super::{
         socket::BotMessage,
     },
     guilds::library::Library,
-    supervised::{OwnClient, SharedCommand},
+    supervised::{ClientRole, OwnClient, SharedCommand},
     traffic,
 };
 use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
@@ -75,7 +77,7 @@ use interactions::InteractionFilter;
 use knowledge::ProcessKnowledge;
 use life::{Interruption, Phase, SessionEnd, SessionLife};
 use load::Loads;
-use progress::ReadProgress;
+use progress::{ReadProgress, WrittenEvent};
 use release::ClaimReports;
 use subscribe::{OldCallServers, awaits_intent};
 use subscriptions::Subscriptions;
@@ -126,6 +128,8 @@ pub(super) struct BotSession<'a, 'c> {
     progress: ReadProgress,
     /// The journal's position of the last event that an earlier process has had.
     last_repeat: u64,
+    /// The events that only the extra clients have got. The owners' windows bound them.
+    passed_on: Vec<WrittenEvent>,
 
     old_calls: OldCallServers,
     commands: CommandQueues,
@@ -186,6 +190,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             knowledge: ProcessKnowledge::new(library, intents, calls),
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             last_repeat: 0,
+            passed_on: Vec::new(),
             old_calls: OldCallServers::default(),
             members: MemberAnswers::new(commands.clone()),
             commands,
@@ -195,9 +200,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if session.life.is_live() {
             session.interactions.note_earlier_start();
         }
+        let has_guilds = known.is_some();
         if let Some(known) = known {
             session.remember(known, now);
         }
+        session.follow_predecessor(has_guilds, now);
         session
     }
 
@@ -307,8 +314,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Ok(());
         }
         self.advance_phase()?;
-        self.write_held();
-        self.write_waiting();
+        self.write_unless_overtaken();
         // This notices at once if the process had no guilds to read.
         self.advance_phase()?;
         if self.life.has_started() {
@@ -326,6 +332,19 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Err(Interruption::Takeover);
         }
         Ok(())
+    }
+
+    fn write_unless_overtaken(&mut self) {
+        let role = self.role();
+        let _turn = role.as_ref().map(ClientRole::take_turn);
+        if role.as_ref().is_some_and(ClientRole::is_overtaken) {
+            return;
+        }
+        if let Some(role) = role.as_ref().filter(|_| self.life.has_started()) {
+            role.note_ready();
+        }
+        self.write_held();
+        self.write_waiting();
     }
 
     /// The demand of other processes on the claim. Fails if the claim has left this node for good.
@@ -353,10 +372,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
             Some(Demand::Resume(sequence)) => return Err(Interruption::Resume(sequence)),
             Some(Demand::Takeover | Demand::Spares { .. })
                 if self
-                    .connection
-                    .client
-                    .as_ref()
-                    .is_some_and(|it| it.role.gives_way_among(&self.gateway.relay.claims())) =>
+                    .role()
+                    .is_some_and(|it| it.gives_way_among(&self.gateway.relay.claims())) =>
             {
                 return Err(Interruption::Outranked);
             }

@@ -11,7 +11,7 @@ use super::{
     life::{EndFacts, EndStep, Interruption, PingCause, SessionResult},
     subscriptions::LastMessage,
 };
-use crate::proxy::connection::frames::BotDisconnect;
+use crate::proxy::{connection::frames::BotDisconnect, supervised::Departure};
 use apolo_base::log::{info, warn};
 use apolo_base::model::{Format, ShardId};
 use apolo_consensus::state::claims::{ClaimChange, ClaimRequest, ClaimStatus, Demand};
@@ -79,16 +79,18 @@ impl BotSession<'_, '_> {
                 EndStep::AwaitResume(end) => {
                     let gone_at = (end == BotDisconnect::Gone).then(Instant::now);
                     self.close_broken(end).await;
-                    self.wait_for_resume(gone_at).await;
+                    self.wait_for_return(Departure::Break, gone_at).await;
                     break Err(BotDisconnect::Gone);
                 }
                 EndStep::Leave => {
                     info!(%bot_shard, "a process of the bot has ended its session");
                     self.connection.socket.disconnect();
-                    if let Some(client) = &self.connection.client {
-                        client.role.note_logout();
+                    self.role().inspect(|it| it.leave(Departure::Logout));
+                    if self.awaits_successor() && !self.life.is_ending() {
+                        self.wait_for_return(Departure::Logout, None).await;
+                    } else {
+                        self.end_claim(LastMessage::Release).await;
                     }
-                    self.end_claim(LastMessage::Release).await;
                     break Err(BotDisconnect::Gone);
                 }
                 EndStep::EndClaim(last, result) => {
@@ -136,9 +138,9 @@ impl BotSession<'_, '_> {
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
-    /// Keeps the session while its process may resume it, which tells exactly what it has got. `gone_at` is set if the
-    /// process has ended the connection.
-    async fn wait_for_resume(&mut self, gone_at: Option<Instant>) {
+    /// Keeps the session while its process may resume it, which tells exactly what it has got. Or until another
+    /// client of its start takes over. `gone_at` is set if the process has broken the connection.
+    async fn wait_for_return(&mut self, departure: Departure, gone_at: Option<Instant>) {
         let (broken, mut changes) = (Instant::now(), self.gateway.relay.claim_changes());
         self.report(ClaimChange::Broken);
         loop {
@@ -150,9 +152,10 @@ impl BotSession<'_, '_> {
                 Ok(Some(Demand::Resume(sequence))) => {
                     return self.release_for_resume(sequence).await;
                 }
-                Ok(Some(Demand::Takeover | Demand::Spares { has_same_address: true })) => {
-                    Duration::ZERO
-                }
+                Ok(Some(Demand::Takeover)) => Duration::ZERO,
+                Ok(_) if self.awaits_successor() => RESUMABLE_FOR,
+                Ok(Some(Demand::Spares { has_same_address: true })) => Duration::ZERO,
+                Ok(_) if departure == Departure::Logout => Duration::ZERO,
                 Ok(Some(Demand::Spares { .. })) => RESUMABLE_BESIDE_SPARE_FOR,
                 Ok(None) => RESUMABLE_FOR,
             };
@@ -165,17 +168,21 @@ impl BotSession<'_, '_> {
                 Some(message) = self.inbox.recv() => self.take(message).is_err(),
                 _ = self.check_interval.tick() => {
                     self.follow_owners(&self.gateway.relay.state());
-                    self.give_back();
+                    if !self.serve_extra_clients() {
+                        self.give_back();
+                    }
                     self.acknowledge_news();
                     self.report_broken_again();
                     false
                 }
             };
             if is_over {
-                if let Some(end) = gone_at {
+                let has_crashed = !self.settle_for_successor() && departure == Departure::Break;
+                if let Some(end) = gone_at.filter(|_| has_crashed) {
                     self.count_crash(end);
                 }
-                return self.end_claim(LastMessage::Crashed).await;
+                let last = if has_crashed { LastMessage::Crashed } else { LastMessage::Release };
+                return self.end_claim(last).await;
             }
         }
     }
@@ -208,9 +215,12 @@ impl BotSession<'_, '_> {
         if last != LastMessage::Crashed {
             self.count_read_as_handled();
         }
+        let lasting = self.leave_to_successor();
         self.confirm(last).await;
         if self.connection.accepted.stop.run_until_cancelled(self.ticket.end()).await.is_some() {
-            self.gateway.relay.leave_calls(self.knowledge.calls_mut().joined());
+            let mut calls = self.knowledge.calls_mut().joined();
+            calls.retain(|it| !lasting.contains(it));
+            self.gateway.relay.leave_calls(calls);
         }
     }
 

@@ -85,7 +85,7 @@ impl BotSession<'_, '_> {
     pub(super) fn share(&self, shard: ShardId, content: impl Fn() -> NewsContent) {
         let (source, shards) = (self.claim.process.bot_shard, self.shards);
         if let Some(client) = &self.connection.client {
-            client.role.share(|| SharedNews { source, shard, shards, content: content() });
+            client.role.share(&SharedNews { source, shard, shards, content: content() });
         }
     }
 

@@ -9,7 +9,10 @@ mod dispatched;
 mod starts;
 mod waiting;
 
-pub(super) use clients::{ClientOrigin, NewsContent, OwnClient, SharedCommand, SharedNews};
+pub(super) use clients::{
+    ClientOrigin, ClientRole, Departure, Handover, NewsContent, OwnClient, SharedCommand,
+    SharedNews,
+};
 pub(super) use dispatched::DispatchFile;
 pub use starts::{BotStart, StartId};
 pub(super) use waiting::Exposure;

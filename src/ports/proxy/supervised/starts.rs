@@ -34,7 +34,7 @@ pub struct BotStart {
     has_crashed_on_repeats: AtomicBool,
     /// When one of its processes has last got a waiting command.
     pub(super) waiting_command_at: Mutex<Option<Instant>>,
-    pub(super) clients: Arc<Mutex<StartClients>>,
+    pub(super) clients: Arc<StartClients>,
 }
 
 impl BotStart {

@@ -66,6 +66,10 @@ habits! {
     uses_sqlite
     has_a_sharding_manager
 
+    has_a_logger_that_logs_in_first
+    has_a_dashboard_in_a_fork
+    has_a_module_that_logs_out
+    runs_a_job_that_crashes
     logs_in_to_post
     needs_its_members
     imports_a_cog_when_ready

@@ -4,8 +4,12 @@
 
 const { Buffer } = require('node:buffer');
 const threads = require('node:worker_threads');
+const { variable } = require('./environment.cjs');
 const { beginStart, starts, watchStarts } = require('./readiness.cjs');
 const { wrap } = require('./wrappers.cjs');
+
+/** discord.js' `ShardingManager` and discord-hybrid-sharding set these for their children. */
+const MANAGER_VARIABLES = ['SHARDING_MANAGER', 'CLUSTER_MANAGER'];
 
 /** Only in a thread of a `WorkerShardingStrategy`: the result of `nameThread` in the client's thread. */
 let clientThread;
@@ -23,7 +27,8 @@ function nameThread() {
   // FNV-1a
   const hash = Buffer.from(process.argv[1] ?? '').reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5);
   const entry = (hash >>> 0).toString(16).padStart(8, '0');
-  return `apolo_pid=${process.pid}&apolo_thread=${threads.threadId}&apolo_entry=${entry}`;
+  const managed = MANAGER_VARIABLES.some(variable) ? '&apolo_managed=1' : '';
+  return `apolo_pid=${process.pid}&apolo_thread=${threads.threadId}&apolo_entry=${entry}${managed}`;
 }
 
 /** Gives each new thread a channel. On it, this thread echoes each message, and says when it is ready. */

@@ -48,7 +48,7 @@ def redirect(module: ModuleType) -> None:
 
 
 def name_process() -> dict[str, object]:
-    """Lets the node tell a child's replacement from a second client. No thread replaces another, so all are 0."""
+    """Lets the node tell whether two clients may run the same code. Threads share their file, so all are 0."""
     from zlib import crc32
 
     entry = os.fsencode(getattr(sys.modules.get("__main__"), "__file__", None) or "")

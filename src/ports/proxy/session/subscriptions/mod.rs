@@ -127,6 +127,25 @@ impl Subscriptions {
         }
     }
 
+    /// The process has the shard's guilds, and all events up to this one. So it needs only the later ones.
+    pub(super) fn continue_with_guilds(
+        &mut self,
+        shard: ShardId,
+        written: Checkpoint,
+        owner: Option<Assignment>,
+    ) {
+        if let Some(feed) = self.feeds.get_mut(&shard) {
+            feed.begin_after(written);
+            (feed.needs, feed.loaded_from, feed.may_have_gap) = (Needs::Nothing, owner, true);
+        }
+    }
+
+    /// The last written event of each shard whose guilds the process has.
+    pub(super) fn written(&self) -> impl Iterator<Item = (ShardId, Checkpoint)> {
+        let loaded = self.feeds.iter().filter(|(_, feed)| feed.needs == Needs::Nothing);
+        loaded.map(|(shard, feed)| (*shard, feed.written))
+    }
+
     /// Ends all channels, and returns how far the process has come.
     pub(super) fn into_feeds(self) -> impl Iterator<Item = (ShardId, Feed)> {
         self.feeds.into_iter().map(|(shard, feed)| (shard, Feed { channel: None, ..feed }))
@@ -449,6 +468,14 @@ impl Subscriptions {
         for WrittenEvent { shard, position, is_early } in events {
             self.feeds.entry(shard).and_modify(|feed| feed.handle(position, is_early));
         }
+    }
+
+    /// Records that these unwritten events need no handling any more.
+    pub(super) fn skip(&mut self, events: Vec<WrittenEvent>) {
+        for it in &events {
+            self.feeds.entry(it.shard).and_modify(|feed| _ = feed.write(it.position, it.is_early));
+        }
+        self.handle(events);
     }
 
     /// Whether the shard's events count as handled as soon as the process has read them.

@@ -1,21 +1,27 @@
 //! Serves an extra client: a connection that has no claim, because another client of its start has it.
 //!
-//! It gets READY and the newest guilds, and then each event that the sessions of its start write. So it moves with its
-//! start in a deploy. It acknowledges nothing and delays no session. A session of its own at Discord would spend an
-//! identify, and would handle events twice in a deploy.
+//! It gets READY and the newest guilds. Once it is ready, it gets the events that it has missed, and then each one that
+//! the sessions of its start write. So it moves with its start in a deploy. It acknowledges nothing and delays no session.
+//! A session of its own at Discord would spend an identify, and would handle events twice in a deploy.
 
-use std::{collections::VecDeque, future::pending, time::Duration};
+mod queue;
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    future::pending,
+};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::{
     CHECK_EVERY, HELD_COMMANDS_MAX, SILENT,
-    calls::{Calls, is_voice_command},
+    calls::{Calls, is_voice_command, joins_call},
     commands::{CommandQueues, MemberAnswers, ShownPresence},
     feed::Feed,
     intents::IntentFilter,
     knowledge::{Effect, ProcessKnowledge},
+    life::{SessionLife, WaitFacts},
     load::{BATCH, NO_READY},
     memory::{KnownProcess, ProcessMemory},
     progress::ReadProgress,
@@ -34,20 +40,14 @@ use crate::proxy::{
 };
 use crate::relay::count_dropped_command;
 use apolo_base::log::{info, warn};
-use apolo_base::model::{BotShard, GuildId, Sequence, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::model::{
+    BotShard, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
+};
 use apolo_discord::gateway::EventName;
-use apolo_shards::backlog::Needs;
+use apolo_shards::backlog::{Needs, WaitingEvent};
 use apolo_shards::bot::{Event, guild_of};
 use apolo_shards::held::with_interaction;
-
-/// How many bytes of events may wait for an extra client. That is half a backlog, which a new session writes at once.
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// How long the claim stays free for a client that logs out and in again.
-const CLAIMS_AFTER: Duration = Duration::from_secs(2);
-
-/// The same after a broken connection. Libraries connect again sooner, and would lose the events that this client takes.
-const CLAIMS_AFTER_BREAK: Duration = Duration::from_secs(15);
+use queue::{NewsQueue, NextNews};
 
 pub(in crate::proxy) struct ExtraClient<'a, 'c> {
     connection: &'a mut GatewayConnection<'c>,
@@ -58,12 +58,14 @@ pub(in crate::proxy) struct ExtraClient<'a, 'c> {
     /// The guilds to write before the next event, shard by shard.
     unread: VecDeque<GuildId>,
     reading: Option<BoxFuture<'static, OwnerAnswer>>,
-    waiting: VecDeque<SharedNews>,
-    waiting_bytes: usize,
+    /// The guilds that the owners did not have yet.
+    unavailable: BTreeSet<GuildId>,
+    queue: NewsQueue,
+    /// Only its wait for the ready listeners is used.
+    wait: SessionLife,
+    has_joined_call: bool,
     commands: CommandQueues,
     members: MemberAnswers,
-    /// Since when it is next for the claim.
-    next_since: Option<Instant>,
 }
 
 enum OwnerAnswer {
@@ -84,8 +86,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let mut knowledge =
             ProcessKnowledge::new(Library::of(&process.library), intents, Calls::of_others());
         let known = memory.into_known(now);
-        let is_unstarted =
-            known.as_ref().map_or(connection.socket.is_starting, |it| it.is_unstarted);
+        let is_unstarted = known.as_ref().is_none_or(|it| it.is_unstarted);
         let (ready_at, progress, presence, feeds) = match known {
             Some(known) => {
                 knowledge.take_guilds_of(known.knowledge);
@@ -97,6 +98,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let mut unread: Vec<_> = knowledge.awaited().filter(|_| intents.gets_guilds()).collect();
         unread.sort_by_key(|guild| shard_for_guild(*guild, shards));
         let commands = CommandQueues::new(relay.clone(), shards);
+        let queue = NewsQueue::new(std::mem::take(&mut client.missed));
         Self {
             connection,
             client,
@@ -104,15 +106,16 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             ready_at,
             unread: unread.into(),
             reading: None,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            unavailable: BTreeSet::new(),
+            queue,
+            wait: SessionLife::new(true, now),
+            has_joined_call: false,
             members: MemberAnswers::new(commands.clone()),
             commands,
-            next_since: None,
         }
     }
 
-    /// Serves the client until it should ask for the claim.
+    /// Serves the client until it has become the main one.
     pub(in crate::proxy) async fn run(mut self) -> Result<ProcessMemory, BotDisconnect> {
         let process = self.client.role.process();
         let (bot_shard, library) = (process.bot_shard, process.library.as_str());
@@ -129,7 +132,10 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                     break;
                 },
                 message = self.connection.socket.receive() => match message? {
-                    BotMessage::Pong(payload) => drop(self.known.progress.pong(&payload, Instant::now())),
+                    BotMessage::Pong(payload) => {
+                        self.connection.socket.answers.ponged();
+                        self.known.progress.pong(&payload, Instant::now());
+                    }
                     BotMessage::Command(command) => self.command(command),
                 },
                 answer = async { match reading { Some(it) => it.await, None => pending().await } } => {
@@ -142,14 +148,13 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             }
             self.write_waiting();
         }
-        info!(%bot_shard, "the bot's other client has gone, so this one takes over");
-        self.client.role.step_up();
+        info!(%bot_shard, "the bot's main client has gone or has fewer intents, so this one takes over");
         Ok(self
             .ready_at
             .map_or(ProcessMemory::Empty, |_| ProcessMemory::Known(Box::new(self.known))))
     }
 
-    /// Returns whether the client should ask for the claim.
+    /// Returns whether the client has become the main one.
     fn check_periodically(&mut self, now: Instant) -> Result<bool, BotDisconnect> {
         let (gateway, role) = (self.connection.gateway, self.client.role.clone());
         let (state, process) = (gateway.relay.state(), role.process());
@@ -164,28 +169,77 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         if self.ready_at.is_none()
             && self.reading.is_none()
             && gateway.may_begin(process).map_err(|it| self.connection.refused(it))?
-            && role.has_session()
+            && role.are_guilds_listed()
         {
             self.reading = Some(gateway.relay.clone().any_ready().map(OwnerAnswer::Ready).boxed());
         }
+        self.follow_wait(now);
         // The other client can't come back without a lease, or while their process is blocked.
-        let is_next = role.is_next()
+        let is_next = role.is_chosen()
             && gateway.lease.holds()
-            && !gateway.supervised.is_barred(process.bot_shard, self.connection.accepted.start);
-        self.known.progress.set_waiting(is_next);
-        let is_next = is_next && !self.known.progress.journal().is_stalled(now);
-        self.next_since = is_next.then(|| self.next_since.unwrap_or(now));
-        let after = if role.expects_return() { CLAIMS_AFTER_BREAK } else { CLAIMS_AFTER };
-        let has_all =
-            self.unread.is_empty() && self.waiting.is_empty() && self.client.news.is_empty();
-        Ok(self.next_since.is_some_and(|since| now >= since + after)
-            && (self.ready_at.is_none() || has_all && self.has_read_ready()))
+            && !gateway.supervised.is_barred(process.bot_shard, self.connection.accepted.start)
+            && (!role.has_rival() || self.connection.may_displace(process));
+        self.known.progress.set_waiting(is_next || self.known.is_unstarted);
+        let has_guilds = self.unread.is_empty() && self.has_read_ready();
+        let has_all = match self.ready_at {
+            Some(_) => has_guilds && self.queue.is_empty(),
+            None => self.queue.held_back().next().is_none(),
+        };
+        Ok(is_next
+            && has_all
+            && !self.known.progress.journal().is_stalled(now)
+            && self.client.step_up(self.ready_at.is_some()))
+    }
+
+    /// Lets the events wait for the client's ready listeners, by the rules of a session.
+    fn follow_wait(&mut self, now: Instant) {
+        let (gateway, is_starting) = (self.connection.gateway, self.connection.socket.is_starting);
+        let has_guilds = self.unread.is_empty() && self.has_read_ready();
+        if self.known.is_unstarted && !self.wait.awaits_ready() {
+            if !has_guilds {
+                *gateway.loading_at.lock().unpoisoned() = Some(now);
+                return;
+            }
+            self.wait.read_guilds(is_starting && !gateway.relay.backlogs().time().is_zero(), now);
+        }
+        if self.wait.awaits_ready() {
+            let facts = WaitFacts {
+                is_starting,
+                is_unknown: false,
+                loading_at: *gateway.loading_at.lock().unpoisoned(),
+                is_stalled: self.known.progress.journal().is_stalled(now),
+                needs_events: self.needs_events(),
+            };
+            self.wait.follow_wait(facts, now);
+        }
+        self.known.is_unstarted = self.wait.awaits_ready();
+        if has_guilds && !self.known.is_unstarted {
+            self.client.role.note_ready();
+        }
+    }
+
+    /// Whether the client waits for something that comes among the events.
+    fn needs_events(&self) -> bool {
+        let wants_members = self.commands.has_asked_for_members();
+        let is_needed = |event: &WaitingEvent| match event.name.as_str() {
+            "GUILD_MEMBERS_CHUNK" | "RATE_LIMITED" => wants_members,
+            "GUILD_CREATE" => event.guild.is_some_and(|it| self.unavailable.contains(&it)),
+            _ => false,
+        };
+        self.has_joined_call
+            || self.commands.has_asked_for_more()
+            || wants_members && !self.client.role.has_session()
+            || self.queue.held_back().any(is_needed)
     }
 
     fn command(&mut self, command: Command) {
         let (gateway, role) = (self.connection.gateway, &self.client.role);
         // A presence or a call waits while no session could send it.
-        let waits = awaits_intent(gateway, role.process(), &command) || !role.has_session();
+        let is_voice = matches!(&command, Command::Guild { frame, .. } if is_voice_command(frame));
+        let needs_session = is_voice || matches!(command, Command::Presence(_));
+        let waits = awaits_intent(gateway, role.process(), &command)
+            || needs_session && !role.has_session();
+        self.has_joined_call |= is_voice;
         match command {
             _ if waits && self.connection.commands.len() < HELD_COMMANDS_MAX => {
                 self.connection.commands.push(command);
@@ -194,7 +248,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 role.pass_on(&SharedCommand::Presence(presence.clone()));
                 self.known.presence = Some(ShownPresence::of(presence));
             }
-            Command::Guild { guild, frame } if is_voice_command(&frame) => {
+            Command::Guild { guild, frame } if is_voice => {
+                role.note_call(guild, joins_call(&frame).then(|| frame.clone()));
                 if !role.pass_on(&SharedCommand::Voice(guild, frame)) {
                     let shard = shard_for_guild(guild, gateway.shards().unwrap_or(ShardTotal::ONE));
                     count_dropped_command(shard, "no other client of the bot has its guild");
@@ -213,6 +268,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 let guilds: Vec<_> =
                     self.unread.drain(..all.len().min(self.unread.len())).collect();
                 for (guild, data) in guilds.into_iter().zip(all) {
+                    self.unavailable.extend(data.is_none().then_some(guild));
                     let data = data.unwrap_or_else(|| unavailable(guild).to_string());
                     let effects = self.known.knowledge.guild(guild, data);
                     self.apply(effects);
@@ -238,18 +294,14 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     }
 
     fn take_news(&mut self, news: SharedNews) -> Result<(), BotDisconnect> {
-        self.waiting_bytes += bytes_of(&news);
-        self.waiting.push_back(news);
-        if self.waiting_bytes > WAITING_BYTES_MAX {
-            (self.waiting, self.waiting_bytes) = Default::default();
-            if self.ready_at.is_some() {
-                let bot_shard = self.client.role.process().bot_shard;
-                warn!(%bot_shard, "an extra client of the bot has left 16 MiB of events unread, so it loses them and has to identify again");
-                self.connection.gateway.supervised.note_overflow(Instant::now());
-                return Err(BotDisconnect::Refused(4009, "the client reads its events too slowly"));
-            }
+        let now = Instant::now();
+        if self.queue.push(news, self.known.is_unstarted, now) {
+            return Ok(());
         }
-        Ok(())
+        let bot_shard = self.client.role.process().bot_shard;
+        warn!(%bot_shard, "an extra client of the bot has left 16 MiB of events unread, so it loses them and has to identify again");
+        self.connection.gateway.supervised.note_overflow(now);
+        Err(BotDisconnect::Refused(4009, "the client reads its events too slowly"))
     }
 
     /// discord.js takes guilds that arrive with READY for joins.
@@ -262,9 +314,10 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             if !self.unread.is_empty() {
                 return self.ask_for_guilds();
             }
-            let Some(news) = self.waiting.pop_front() else { return };
-            self.waiting_bytes -= bytes_of(&news);
-            self.write_news(news);
+            let Some(next) = self.queue.pop(self.known.is_unstarted, Instant::now()) else {
+                return;
+            };
+            self.write_news(next);
         }
     }
 
@@ -289,7 +342,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         self.reading = Some(reading.boxed());
     }
 
-    fn write_news(&mut self, SharedNews { source, shard, shards, content }: SharedNews) {
+    fn write_news(&mut self, NextNews { news, is_missed }: NextNews) {
+        let SharedNews { source, shard, shards, content } = news;
         let (own, knowledge) = (self.client.role.process().bot_shard, &mut self.known.knowledge);
         match content {
             NewsContent::Event(event) => {
@@ -300,7 +354,11 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                     || BotShard::of_event(own.total, event.guild, (shard, shards)) == own;
                 let is_foreign_answer =
                     name == "GUILD_MEMBERS_CHUNK" && !self.commands.has_asked_for_members();
-                if !feed.write(event.position, event.is_early) || !is_own || is_foreign_answer {
+                let is_known_guild = is_missed
+                    && name == "GUILD_CREATE"
+                    && event.guild.is_some_and(|it| knowledge.is_available(it));
+                let is_new = feed.write(event.position, event.is_early);
+                if !is_new || !is_own || is_foreign_answer || is_known_guild {
                     return;
                 }
                 let payload = Event::undecoded(event.name.clone(), event.raw.clone());
@@ -353,13 +411,5 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         if let Some(ping) = self.known.progress.ping(true, Instant::now()) {
             self.connection.socket.ping(ping);
         }
-    }
-}
-
-fn bytes_of(news: &SharedNews) -> usize {
-    match &news.content {
-        NewsContent::Event(event) => event.raw.len(),
-        NewsContent::Held(raw) => raw.len(),
-        NewsContent::Guilds { guilds, .. } => size_of_val(guilds.as_slice()),
     }
 }

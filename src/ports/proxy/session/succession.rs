@@ -1,0 +1,77 @@
+//! Moves the claim between the clients of one start, so that those that stay notice nothing.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::{BotSession, progress::WrittenEvent, subscriptions::ShardEvent};
+use crate::proxy::supervised::{ClientRole, Handover, NewsContent};
+use apolo_base::model::GuildId;
+use apolo_consensus::state::Shard;
+use apolo_shards::bot::Event;
+
+impl BotSession<'_, '_> {
+    /// Set if the scripts have named the process's start.
+    pub(super) fn role(&self) -> Option<ClientRole> {
+        self.connection.client.as_ref().map(|it| it.role.clone())
+    }
+
+    /// Whether the claim must wait for another client of the start. It would otherwise return to a deploy's old process.
+    pub(super) fn awaits_successor(&self) -> bool {
+        self.role().is_some_and(|it| it.awaits_successor(&self.gateway.relay.claims()))
+    }
+
+    /// Gives the extra clients the events that wait for a main client without a connection. They stay unhandled, so that
+    /// it gets them too if it returns. Returns `false` if there is no extra client.
+    pub(super) fn serve_extra_clients(&mut self) -> bool {
+        let Some(role) = self.role().filter(ClientRole::has_extra) else { return false };
+        let _turn = role.take_turn();
+        self.subscriptions.events_wait = false;
+        while !role.is_overtaken()
+            && let Some(ShardEvent { shard, event }) =
+                self.subscriptions.next_early_event().or_else(|| self.subscriptions.next_event())
+        {
+            let payload = Event::undecoded(event.name.clone(), event.raw.clone());
+            let (data, now) = (payload.data().unwrap_or("null"), Instant::now());
+            let is_useless = payload.name() == "INTERACTION_CREATE"
+                && self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions);
+            let (position, is_early) = (event.position, event.is_early);
+            self.passed_on.push(WrittenEvent { shard, position, is_early });
+            if !is_useless {
+                self.share(shard, || NewsContent::Event(event.clone()));
+            }
+        }
+        true
+    }
+
+    /// Counts all events as handled that the successor has got as an extra client. Returns whether there is such a one.
+    pub(super) fn settle_for_successor(&mut self) -> bool {
+        let is_covered = self.role().is_some_and(|it| it.is_covered());
+        if is_covered {
+            self.subscriptions.handle(self.progress.remove_if(|_| true));
+            self.subscriptions.skip(std::mem::take(&mut self.passed_on));
+        }
+        is_covered
+    }
+
+    /// Tells the successor where to continue. Returns the calls that it keeps.
+    pub(super) fn leave_to_successor(&self) -> BTreeSet<GuildId> {
+        let Some(role) = self.role() else { return BTreeSet::new() };
+        role.hand_over(Handover { set: self.set, written: self.subscriptions.written().collect() });
+        role.lasting_calls().into_keys().collect()
+    }
+
+    /// Continues the session of the start's last main client. `has_guilds` says whether this one has them.
+    pub(super) fn follow_predecessor(&mut self, has_guilds: bool, now: Instant) {
+        let Some(role) = self.role() else { return };
+        for (guild, frame) in role.take_calls() {
+            self.knowledge.calls_mut().command(guild, &frame, now);
+        }
+        let handover = role.take_handover().filter(|it| has_guilds && it.set == self.set);
+        let state = self.gateway.relay.state();
+        for (shard, written) in handover.into_iter().flat_map(|it| it.written) {
+            let owner = state.shards().get(&shard).and_then(Shard::assignment);
+            self.subscriptions.continue_with_guilds(shard, written, owner);
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Gives all clients of one start the bot's events, through the one that has the claim.
+//!
+//! A bot may log in several times, for example for a dashboard. Of the clients whose bot shards overlap, `choice` names
+//! the **main client**, which gets the claim. The others are **extra clients**, to which its session passes each event.
+//!
+//! - A client that logs in within a minute after the first one also gets the events that it has missed (`news`).
+//! - The claim moves without a gap. An extra client steps up only after it has written all news, and from then on the
+//!   main client writes nothing (`table`).
+//! - A known manager's new child is no second client. It takes over as in a deploy.
+
+mod choice;
+mod news;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub(in crate::proxy) use {
+    choice::{ClientOrigin, Departure},
+    news::{NewsContent, SharedCommand, SharedNews},
+    table::Handover,
+};
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard},
+    time::Duration,
+};
+
+use tokio::{sync::mpsc, time::Instant};
+
+use super::{BotStart, PingAnswers, StartId, SupervisedConnections};
+use apolo_base::log::warn;
+use apolo_base::model::{GuildId, SessionId, Unpoisoned as _};
+use apolo_consensus::state::claims::{BotProcess, ClaimRequest, Claims};
+use choice::{ClientId, Role, Stage};
+use table::{Client, ClientLink, ClientTable, Login, LoginDoubt};
+
+/// How many commands of extra clients wait for a session. A library sends at most 120 a minute.
+const COMMANDS_MAX: usize = 128;
+
+/// A connection's part among the clients of its start. It ends when this is dropped, or the connection closes.
+#[derive(Debug)]
+pub(in crate::proxy) struct OwnClient {
+    pub(in crate::proxy) role: ClientRole,
+    pub(in crate::proxy) commands: mpsc::Receiver<SharedCommand>,
+    /// The events that other clients have got before its login.
+    pub(in crate::proxy) missed: Vec<SharedNews>,
+    /// An extra client takes these at once, and bounds what it keeps.
+    pub(in crate::proxy) news: mpsc::UnboundedReceiver<SharedNews>,
+}
+
+/// Reads and changes the role of one client.
+#[derive(Clone, Debug)]
+pub(in crate::proxy) struct ClientRole {
+    all: Arc<StartClients>,
+    id: ClientId,
+    process: Arc<BotProcess>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct StartClients {
+    table: Mutex<ClientTable>,
+    /// Each session reads this while it writes events, so that no client steps up in between.
+    turn: RwLock<()>,
+}
+
+impl SupervisedConnections {
+    /// Adds an extra client. `None` if its start has ended. Without a backlog, it gets no earlier events.
+    pub(in crate::proxy) fn add_client(
+        &self,
+        (start, origin): (StartId, ClientOrigin),
+        process: &BotProcess,
+        answers: &PingAnswers,
+        has_backlog: bool,
+    ) -> Option<OwnClient> {
+        let all = Arc::clone(&self.starts().iter().find(|it| it.id == start)?.clients);
+        let ((command_sender, commands), (news_sender, news)) =
+            (mpsc::channel(COMMANDS_MAX), mpsc::unbounded_channel());
+        let link =
+            ClientLink { answers: answers.clone(), commands: command_sender, news: news_sender };
+        let Login { id, mut missed, doubt } =
+            all.table().add(origin, process, link, Instant::now());
+        let bot_shard = process.bot_shard;
+        match doubt {
+            _ if !has_backlog => missed.clear(),
+            Some(LoginDoubt::Alike) => {
+                warn!(%bot_shard, "a client of the bot has the same file and intents as an earlier one, so it does not get that one's events; if it needs them, let it log in first");
+            }
+            Some(LoginDoubt::Late) => {
+                warn!(%bot_shard, "a client of the bot has logged in long after the first one, so it does not get all earlier events; if it needs them, let it log in first");
+            }
+            None => {}
+        }
+        let role = ClientRole { all, id, process: Arc::new(process.clone()) };
+        Some(OwnClient { role, commands, missed, news })
+    }
+
+    /// The intents of each extra client. The claims do not show them.
+    pub fn extra_intents(&self) -> Vec<u64> {
+        let of_start = |table: &ClientTable| -> Vec<_> {
+            let extra = table.all().filter(|it| it.facts.role == Role::Extra && it.facts.is_open());
+            extra.map(|it| it.facts.intents).collect()
+        };
+        self.starts().iter().flat_map(|it| of_start(&it.clients.fresh())).collect()
+    }
+}
+
+/// What the supervisor needs to know.
+impl BotStart {
+    /// Whether another client carries on for the one that had this session.
+    pub fn can_do_without(&self, session: &SessionId) -> bool {
+        let table = self.clients.fresh();
+        let last = table.all().rfind(|it| it.session == *session);
+        last.is_some_and(|it| table.can_do_without(it.facts.id))
+    }
+
+    /// Whether the client with this session has ended it.
+    pub fn has_logged_out(&self, session: &SessionId) -> bool {
+        let table = self.clients.fresh();
+        let last = table.all().rfind(|it| it.session == *session);
+        last.is_some_and(|it| matches!(it.facts.stage, Stage::Left(_, Departure::Logout)))
+    }
+
+    /// Whether any client is connected.
+    pub fn has_client(&self) -> bool {
+        self.clients.fresh().all().any(|it| it.facts.is_open())
+    }
+
+    /// Whether an extra client is about to ask for a claim that no other one has.
+    pub fn has_successor(&self) -> bool {
+        let table = self.clients.fresh();
+        let mut extra = table.all().filter(|it| it.facts.role == Role::Extra && it.facts.is_open());
+        extra.any(|it| table.open_others(it.facts.id).all(|it| it.facts.role == Role::Extra))
+    }
+
+    /// Whether an extra client that may be the bot itself has been ready for less than this time.
+    pub fn has_untried_client(&self, trial: Duration, now: Instant) -> bool {
+        let table = self.clients.fresh();
+        let is_untried = |it: &Client| match it.facts.stage {
+            Stage::Starting => true,
+            Stage::Ready(at) => now < at + trial,
+            Stage::Left(..) => false,
+        };
+        let may_be_the_bot = |own: &Client| {
+            let mut mains = table.rival_mains(own.facts.id);
+            own.facts.is_early && mains.any(|it| it.facts.intent_count() < own.facts.intent_count())
+        };
+        table.all().any(|it| it.facts.role == Role::Extra && is_untried(it) && may_be_the_bot(it))
+    }
+}
+
+impl OwnClient {
+    /// Makes this the main client, if it is chosen and no news waits for it. `has_ready` says whether it has been
+    /// served as an extra client.
+    pub(in crate::proxy) fn step_up(&self, has_ready: bool) -> bool {
+        let ClientRole { all, id, .. } = &self.role;
+        let _turn = all.turn.write().unwrap_or_else(PoisonError::into_inner);
+        self.missed.is_empty()
+            && self.news.is_empty()
+            && all.table().step_up(*id, has_ready, Instant::now())
+    }
+}
+
+impl Drop for OwnClient {
+    fn drop(&mut self) {
+        self.role.leave(Departure::Break);
+    }
+}
+
+/// The roles.
+impl ClientRole {
+    pub(in crate::proxy) fn process(&self) -> &BotProcess {
+        &self.process
+    }
+
+    /// Whether it should have the claim.
+    pub(in crate::proxy) fn is_chosen(&self) -> bool {
+        self.all.table().is_chosen(self.id, Instant::now())
+    }
+
+    pub(in crate::proxy) fn is_extra(&self) -> bool {
+        self.role() == Some(Role::Extra)
+    }
+
+    /// Whether another client has stepped up, so that this one must write no more events.
+    pub(in crate::proxy) fn is_overtaken(&self) -> bool {
+        self.role() != Some(Role::Main)
+    }
+
+    /// Whether an open client has the claim, or asks for it.
+    pub(in crate::proxy) fn has_rival(&self) -> bool {
+        self.all.fresh().rival_mains(self.id).next().is_some()
+    }
+
+    /// Whether no client of the start has had more intents.
+    pub(in crate::proxy) fn has_most_intents(&self) -> bool {
+        let own = self.process.intents.count_ones();
+        self.all.table().others(self.id).all(|it| it.facts.intent_count() <= own)
+    }
+
+    /// Makes an overtaken client an extra one. Returns whether it is one.
+    pub(in crate::proxy) fn gives_way(&self) -> bool {
+        self.gives_way_to(|_| true)
+    }
+
+    /// The same for a client that has asked for the claim. It stays until the other has asked too, or the claim would
+    /// return to the process that it has displaced.
+    pub(in crate::proxy) fn gives_way_among(&self, claims: &Claims) -> bool {
+        self.gives_way_to(|other| has_asked(other, claims))
+    }
+
+    fn gives_way_to(&self, counts: impl Fn(&Client) -> bool) -> bool {
+        let mut table = self.all.table();
+        if let Some(Role::Yielding(to)) = table.client(self.id).map(|it| it.facts.role)
+            && table.client(to).is_some_and(counts)
+        {
+            table.change(self.id, |it| it.facts.role = Role::Extra);
+        }
+        table.client(self.id).is_some_and(|it| it.facts.role == Role::Extra)
+    }
+
+    pub(in crate::proxy) fn note_resume(&self) {
+        self.all.table().resume(self.id, Instant::now());
+    }
+
+    pub(in crate::proxy) fn note_ready(&self) {
+        self.all.table().note_ready(self.id, Instant::now());
+    }
+
+    pub(in crate::proxy) fn note_guilds(&self) {
+        self.all.table().change(self.id, |it| it.has_guilds = true);
+    }
+
+    /// Whether the owners have listed the guilds for a client, and so have them.
+    pub(in crate::proxy) fn are_guilds_listed(&self) -> bool {
+        self.all.table().others(self.id).any(|it| it.has_guilds)
+    }
+
+    /// Whether a session can send commands for this client.
+    pub(in crate::proxy) fn has_session(&self) -> bool {
+        self.all.fresh().rival_mains(self.id).any(|it| it.has_guilds)
+    }
+
+    fn role(&self) -> Option<Role> {
+        self.all.table().client(self.id).map(|it| it.facts.role)
+    }
+}
+
+/// The end of a main client.
+impl ClientRole {
+    pub(in crate::proxy) fn leave(&self, departure: Departure) {
+        self.all.table().leave(self.id, departure, Instant::now());
+    }
+
+    /// Whether an extra client waits for this one's events.
+    pub(in crate::proxy) fn has_extra(&self) -> bool {
+        self.all.fresh().open_others(self.id).any(|it| it.facts.role == Role::Extra)
+    }
+
+    /// Whether the claim must wait for another client of the start, which has not asked for it yet.
+    pub(in crate::proxy) fn awaits_successor(&self, claims: &Claims) -> bool {
+        let table = self.all.fresh();
+        table.can_do_without(self.id) && !table.open_others(self.id).any(|it| has_asked(it, claims))
+    }
+
+    /// Whether its successor has got all events that it has passed on.
+    pub(in crate::proxy) fn is_covered(&self) -> bool {
+        self.all.table().client(self.id).is_some_and(|it| it.is_covered)
+    }
+
+    pub(in crate::proxy) fn hand_over(&self, handover: Handover) {
+        self.all.table().change(self.id, |it| it.handover = Some(handover));
+    }
+
+    pub(in crate::proxy) fn take_handover(&self) -> Option<Handover> {
+        self.all.table().take_handover(self.id)
+    }
+}
+
+/// Events and commands.
+impl ClientRole {
+    /// Keeps other clients from stepping up until the result is dropped.
+    pub(in crate::proxy) fn take_turn(&self) -> RwLockReadGuard<'_, ()> {
+        self.all.turn.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::proxy) fn share(&self, news: &SharedNews) {
+        self.all.table().share(self.id, news, Instant::now());
+    }
+
+    /// Returns whether a session has taken the command.
+    pub(in crate::proxy) fn pass_on(&self, command: &SharedCommand) -> bool {
+        let is_meant = |it: &&Client| match command {
+            SharedCommand::Presence(_) => true,
+            SharedCommand::Voice(guild, _) => it.facts.bot_shard.has(*guild),
+        };
+        let table = self.all.table();
+        let meant = table.rival_mains(self.id).filter(is_meant);
+        meant.filter(|it| it.link.commands.try_send(command.clone()).is_ok()).count() > 0
+    }
+
+    /// Records the command with which this extra client has joined a call. `None` if it has left it.
+    pub(in crate::proxy) fn note_call(&self, guild: GuildId, join: Option<String>) {
+        self.all.table().change(self.id, |it| {
+            it.calls.remove(&guild);
+            it.calls.extend(join.map(|frame| (guild, frame)));
+        });
+    }
+
+    /// The calls that open clients have begun as extra ones. They outlast the session that has kept them.
+    pub(in crate::proxy) fn lasting_calls(&self) -> BTreeMap<GuildId, String> {
+        let table = self.all.fresh();
+        let calls = table.all().filter(|it| it.facts.is_open()).flat_map(|it| &it.calls);
+        let own = calls.filter(|(guild, _)| self.process.bot_shard.has(**guild));
+        own.map(|(guild, frame)| (*guild, frame.clone())).collect()
+    }
+
+    /// The same for the next session, which keeps this client's calls as its own from now on.
+    pub(in crate::proxy) fn take_calls(&self) -> BTreeMap<GuildId, String> {
+        let calls = self.lasting_calls();
+        self.all.table().change(self.id, |it| it.calls.clear());
+        calls
+    }
+}
+
+impl StartClients {
+    fn table(&self) -> MutexGuard<'_, ClientTable> {
+        self.table.lock().unpoisoned()
+    }
+
+    /// The table, with the connections that have just closed.
+    fn fresh(&self) -> MutexGuard<'_, ClientTable> {
+        let mut table = self.table();
+        table.refresh(Instant::now());
+        table
+    }
+}
+
+fn has_asked(client: &Client, claims: &Claims) -> bool {
+    let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Guilds);
+    let mut all = waiting.map(|it| &it.process).chain(claims.held().map(|it| &it.process));
+    all.any(|it| it.session == client.session)
+}

@@ -1,0 +1,123 @@
+//! What the clients of a start pass on to each other, and the events that are kept for one that logs in later. Pure.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use apolo_base::model::{BotShard, GuildId, ShardId, ShardTotal};
+use apolo_shards::backlog::WaitingEvent;
+
+/// How long after the first client another one may log in, and still get all events.
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// How many bytes of events are kept. That is half a backlog, which a new session writes at once.
+const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// What a session passes on to the extra clients.
+#[derive(Clone, Debug)]
+pub(in crate::proxy) struct SharedNews {
+    /// The session's bot shard.
+    pub(in crate::proxy) source: BotShard,
+    pub(in crate::proxy) shard: ShardId,
+    pub(in crate::proxy) shards: ShardTotal,
+    pub(in crate::proxy) content: NewsContent,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::proxy) enum NewsContent {
+    Event(WaitingEvent),
+    /// The payload of a held command.
+    Held(Arc<String>),
+    /// The session loads these guilds: for the first time, or anew because it has missed changes.
+    Guilds {
+        guilds: Vec<GuildId>,
+        is_anew: bool,
+    },
+}
+
+/// A command that a session sends for an extra client, because it keeps track of the presence and the calls.
+#[derive(Clone, Debug)]
+pub(in crate::proxy) enum SharedCommand {
+    Presence(Value),
+    Voice(GuildId, String),
+}
+
+/// The last minute's events, while another client of the start may log in.
+#[derive(Debug, Default)]
+pub(super) struct RecentEvents {
+    kept: VecDeque<(Instant, SharedNews)>,
+    bytes: usize,
+    /// How many events were offered. The kept ones are the last of them.
+    count: u64,
+    until: Option<Instant>,
+}
+
+impl SharedNews {
+    pub(in crate::proxy) fn bytes(&self) -> usize {
+        match &self.content {
+            NewsContent::Event(event) => event.raw.len(),
+            NewsContent::Held(raw) => raw.len(),
+            NewsContent::Guilds { guilds, .. } => size_of_val(guilds.as_slice()),
+        }
+    }
+
+    /// Whether a client can use this after it has got the newest guilds. A command would have expired, and an answer is
+    /// for the client that has asked.
+    fn is_of_use_later(&self) -> bool {
+        let NewsContent::Event(event) = &self.content else { return false };
+        let name = event.name.as_str();
+        let is_answer =
+            matches!(name, "GUILD_MEMBERS_CHUNK" | "VOICE_SERVER_UPDATE" | "RATE_LIMITED");
+        !is_answer && !matches!(name, "READY" | "INTERACTION_CREATE")
+    }
+}
+
+impl RecentEvents {
+    /// Keeps the events of the next minute.
+    pub(super) fn keep_from(&mut self, now: Instant) {
+        self.until = Some(now + KEPT_FOR);
+    }
+
+    pub(super) fn add(&mut self, news: &SharedNews, now: Instant) {
+        if news.is_of_use_later() {
+            self.count += 1;
+            if self.is_keeping(now) {
+                self.bytes += news.bytes();
+                self.kept.push_back((now, news.clone()));
+            }
+        }
+        self.expire(now);
+    }
+
+    /// Names this moment for [`Self::since`].
+    pub(super) const fn position(&self) -> u64 {
+        self.count
+    }
+
+    /// The kept events after a position.
+    pub(super) fn since(&self, position: u64) -> impl Iterator<Item = &SharedNews> {
+        let later = usize::try_from(self.count - position).unwrap_or(usize::MAX);
+        self.kept.iter().skip(self.kept.len().saturating_sub(later)).map(|(_, news)| news)
+    }
+
+    /// Whether events after this position are no longer kept.
+    pub(super) fn has_dropped_since(&self, position: u64) -> bool {
+        self.count - position > self.kept.len() as u64
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        if !self.is_keeping(now) {
+            (self.kept, self.bytes) = Default::default();
+        }
+        while let Some((_, news)) =
+            self.kept.pop_front_if(|(at, _)| self.bytes > KEPT_BYTES_MAX || now >= *at + KEPT_FOR)
+        {
+            self.bytes -= news.bytes();
+        }
+    }
+
+    fn is_keeping(&self, now: Instant) -> bool {
+        self.until.is_some_and(|until| now < until)
+    }
+}

@@ -1,0 +1,290 @@
+//! The clients of one start, and the changes of their roles. Time is an argument, and sending never waits.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::{sync::mpsc, time::Instant};
+
+use super::{
+    choice::{ClientFacts, ClientId, ClientOrigin, Departure, Role, Stage, main_clients},
+    news::{KEPT_FOR, RecentEvents, SharedCommand, SharedNews},
+};
+use crate::proxy::supervised::PingAnswers;
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Checkpoint, GuildId, SessionId, ShardId, ShardSet};
+use apolo_consensus::state::claims::BotProcess;
+
+/// How long a client is remembered after it has left. A manager starts a crashed program again well before that.
+const REMEMBERED_FOR: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Default)]
+pub(super) struct ClientTable {
+    clients: BTreeMap<ClientId, Client>,
+    last_id: ClientId,
+    recent: RecentEvents,
+    /// Until when a login belongs to the bot's start. `None` before a client is ready.
+    early_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) facts: ClientFacts,
+    pub(super) session: SessionId,
+    pub(super) link: ClientLink,
+    /// Whether the owners have listed its guilds.
+    pub(super) has_guilds: bool,
+    /// The voice calls that it has begun as an extra client, each with its last command.
+    pub(super) calls: BTreeMap<GuildId, String>,
+    /// How far its session had come at its end.
+    pub(super) handover: Option<Handover>,
+    /// Whether a client has taken over that has got all the events which this one has passed on.
+    pub(super) is_covered: bool,
+    /// The position among the recent events at which it has left.
+    left_at: Option<u64>,
+}
+
+/// How the table reaches a client's connection.
+#[derive(Debug)]
+pub(super) struct ClientLink {
+    pub(super) answers: PingAnswers,
+    pub(super) commands: mpsc::Sender<SharedCommand>,
+    pub(super) news: mpsc::UnboundedSender<SharedNews>,
+}
+
+/// The last event of each shard that a session has passed on. Its successor continues there, and needs no guilds.
+#[derive(Debug)]
+pub(in crate::proxy) struct Handover {
+    pub(in crate::proxy) set: ShardSet,
+    pub(in crate::proxy) written: BTreeMap<ShardId, Checkpoint>,
+}
+
+/// What a client has missed before its login.
+#[derive(Debug)]
+pub(super) struct Login {
+    pub(super) id: ClientId,
+    pub(super) missed: Vec<SharedNews>,
+    pub(super) doubt: Option<LoginDoubt>,
+}
+
+/// Why a client may lack events that it needs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum LoginDoubt {
+    /// It may have the handlers of the client that has got them.
+    Alike,
+    /// They are no longer kept.
+    Late,
+}
+
+impl ClientTable {
+    /// Adds an extra client.
+    pub(super) fn add(
+        &mut self,
+        origin: ClientOrigin,
+        process: &BotProcess,
+        link: ClientLink,
+        now: Instant,
+    ) -> Login {
+        self.refresh(now);
+        self.last_id.0 += 1;
+        let mut facts = ClientFacts {
+            id: self.last_id,
+            origin,
+            bot_shard: process.bot_shard,
+            intents: process.intents,
+            logged_in_at: now,
+            is_early: self.early_until.is_none_or(|until| now < until),
+            role: Role::Extra,
+            stage: Stage::Starting,
+        };
+        let login = self.missed_by(&facts);
+        let returns_early = self.continued_by(&facts).any(|it| {
+            it.facts.is_early && matches!(it.facts.stage, Stage::Left(_, Departure::Break))
+        });
+        facts.is_early |= returns_early;
+        let client = Client {
+            facts,
+            session: process.session.clone(),
+            link,
+            has_guilds: false,
+            calls: BTreeMap::new(),
+            handover: None,
+            is_covered: false,
+            left_at: None,
+        };
+        self.clients.insert(facts.id, client);
+        login
+    }
+
+    /// A client gets the kept events, except for those that it may have handled under an earlier login.
+    fn missed_by(&self, new: &ClientFacts) -> Login {
+        let after = |earlier: &Client| match earlier.left_at {
+            // The owners still have the later events of a main client.
+            Some(position) if earlier.facts.role != Role::Main => position,
+            _ => self.recent.position(),
+        };
+        let from = self.continued_by(new).map(after).max();
+        let since =
+            |position| self.recent.since(position).filter(|it| it.source.excludes(new.bot_shard));
+        let missed: Vec<_> = since(from.unwrap_or_default()).cloned().collect();
+
+        let is_unclear = |it: &Client| match it.facts.stage {
+            Stage::Left(_, departure) => departure == Departure::Logout,
+            _ => !new.replaces(&it.facts),
+        };
+        let mut others = self.clients.values().filter(|it| it.facts.overlaps(new));
+        let doubt = if from.is_some() {
+            let is_withheld = new.is_early && since(0).count() > missed.len();
+            (is_withheld && self.continued_by(new).all(is_unclear)).then_some(LoginDoubt::Alike)
+        } else {
+            let may_be_the_bot = others.all(|it| it.facts.intent_count() <= new.intent_count());
+            (may_be_the_bot && self.recent.has_dropped_since(0)).then_some(LoginDoubt::Late)
+        };
+        Login { id: new.id, missed, doubt }
+    }
+
+    fn continued_by<'a>(&'a self, new: &'a ClientFacts) -> impl Iterator<Item = &'a Client> {
+        self.clients.values().filter(|it| new.may_continue(&it.facts))
+    }
+
+    /// A client has resumed its session, so it has a claim or waits for one. Another may have stepped up meanwhile.
+    pub(super) fn resume(&mut self, id: ClientId, now: Instant) {
+        let Some(session) = self.client(id).map(|it| it.session.clone()) else { return };
+        let earlier = self.others(id).filter(|it| it.session == session).map(|it| it.facts.id);
+        for earlier in earlier.collect::<Vec<_>>() {
+            self.leave(earlier, Departure::Break, now);
+            self.change(earlier, |it| it.facts.role = Role::Extra);
+        }
+        let role = self.rival_mains(id).next().map_or(Role::Main, |it| Role::Yielding(it.facts.id));
+        self.change(id, |it| it.facts.role = role);
+    }
+
+    /// Whether this client should have the claim.
+    pub(super) fn is_chosen(&mut self, id: ClientId, now: Instant) -> bool {
+        self.refresh(now);
+        let Some(own) = self.client(id).map(|it| it.facts) else { return false };
+        let all = || self.clients.values().map(|it| it.facts);
+        // Other bot shards matter only through a client with another total.
+        let are_linked = all().any(|it| it.bot_shard.total != own.bot_shard.total);
+        let among: Vec<_> =
+            all().filter(|it| are_linked || it.bot_shard == own.bot_shard).collect();
+        main_clients(&among, now).contains(&id) || is_planted(PlantedFault::DisplacingClient)
+    }
+
+    /// Makes a chosen client the main one. `has_news` says whether it has written all that the others have passed on.
+    pub(super) fn step_up(&mut self, id: ClientId, has_news: bool, now: Instant) -> bool {
+        if !self.is_chosen(id, now) {
+            return false;
+        }
+        let own = self.clients[&id].facts;
+        let others = self.clients.values_mut().filter(|it| it.facts.overlaps(&own));
+        for other in others.filter(|it| it.facts.role != Role::Extra) {
+            if !other.facts.is_open() {
+                (other.facts.role, other.is_covered) = (Role::Extra, has_news);
+            } else if !own.replaces(&other.facts) && !is_planted(PlantedFault::DisplacingClient) {
+                other.facts.role = Role::Yielding(id);
+            }
+        }
+        self.change(id, |it| it.facts.role = Role::Main);
+        true
+    }
+
+    /// The client gets events from now on.
+    pub(super) fn note_ready(&mut self, id: ClientId, now: Instant) {
+        let Some(own) = self.clients.get_mut(&id).map(|it| &mut it.facts) else { return };
+        if own.stage != Stage::Starting {
+            return;
+        }
+        own.stage = Stage::Ready(now);
+        if own.role == Role::Main || self.early_until.is_none() {
+            self.early_until = Some(now + KEPT_FOR);
+            self.recent.keep_from(now);
+        }
+    }
+
+    /// A logout may be known only after the connection has closed.
+    pub(super) fn leave(&mut self, id: ClientId, departure: Departure, now: Instant) {
+        let Some(own) = self.clients.get_mut(&id) else { return };
+        match &mut own.facts.stage {
+            Stage::Left(_, known) if departure == Departure::Logout => *known = departure,
+            Stage::Left(..) => {}
+            stage => {
+                (*stage, own.left_at) = (Stage::Left(now, departure), Some(self.recent.position()));
+                if own.facts.role == Role::Main || departure == Departure::Break {
+                    self.recent.keep_from(now);
+                }
+            }
+        }
+        for other in self.clients.values_mut().filter(|it| it.facts.role == Role::Yielding(id)) {
+            other.facts.role = Role::Main;
+        }
+    }
+
+    /// Passes news on to the other clients, except for those of the child that this one replaces, or is replaced by.
+    pub(super) fn share(&mut self, id: ClientId, news: &SharedNews, now: Instant) {
+        self.recent.add(news, now);
+        let Some(own) = self.client(id).map(|it| &it.facts) else { return };
+        for other in self.open_others(id).filter(|it| it.facts.role != Role::Main) {
+            if !other.facts.replaces(own) || other.facts.bot_shard != own.bot_shard {
+                let _ = other.link.news.send(news.clone());
+            }
+        }
+    }
+
+    /// Takes how far the last session of this client's bot shard has come.
+    pub(super) fn take_handover(&mut self, id: ClientId) -> Option<Handover> {
+        let own = self.client(id)?.facts.bot_shard;
+        let overlapping = self.clients.values_mut().filter(|it| it.facts.bot_shard.excludes(own));
+        let all = overlapping.filter_map(|it| Some((it.facts.bot_shard, it.handover.take()?)));
+        all.last().filter(|(bot_shard, _)| *bot_shard == own).map(|(_, handover)| handover)
+    }
+
+    /// Whether the bot is still there without this client: it has logged out, or an open one has as many intents.
+    pub(super) fn can_do_without(&self, id: ClientId) -> bool {
+        let Some(own) = self.client(id).map(|it| &it.facts) else { return false };
+        let has_logged_out = matches!(own.stage, Stage::Left(_, Departure::Logout));
+        let mut others = self.open_others(id).map(|it| &it.facts).filter(|it| !it.replaces(own));
+        others.any(|it| has_logged_out || it.intent_count() >= own.intent_count())
+    }
+
+    /// Notices closed connections, and forgets what is too old.
+    pub(super) fn refresh(&mut self, now: Instant) {
+        let is_closed = |it: &&Client| it.facts.is_open() && !it.link.answers.state().is_open();
+        let closed: Vec<_> =
+            self.clients.values().filter(is_closed).map(|it| it.facts.id).collect();
+        closed.into_iter().for_each(|id| self.leave(id, Departure::Break, now));
+        self.clients.retain(
+            |_, it| !matches!(it.facts.stage, Stage::Left(at, _) if now >= at + REMEMBERED_FOR),
+        );
+        self.recent.expire(now);
+    }
+
+    pub(super) fn client(&self, id: ClientId) -> Option<&Client> {
+        self.clients.get(&id)
+    }
+
+    pub(super) fn change(&mut self, id: ClientId, change: impl FnOnce(&mut Client)) {
+        self.clients.get_mut(&id).map(change);
+    }
+
+    /// The oldest comes first.
+    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &Client> {
+        self.clients.values()
+    }
+
+    /// The clients that overlap with this one.
+    pub(super) fn others(&self, id: ClientId) -> impl Iterator<Item = &Client> {
+        let own = self.client(id).map(|it| it.facts);
+        self.all().filter(move |it| own.is_some_and(|own| it.facts.overlaps(&own)))
+    }
+
+    pub(super) fn open_others(&self, id: ClientId) -> impl Iterator<Item = &Client> {
+        self.others(id).filter(|it| it.facts.is_open())
+    }
+
+    /// The open main clients that would have to yield to this one.
+    pub(super) fn rival_mains(&self, id: ClientId) -> impl Iterator<Item = &Client> {
+        let own = self.client(id).map(|it| it.facts);
+        self.open_others(id).filter(move |it| {
+            it.facts.role == Role::Main && own.is_some_and(|own| !own.replaces(&it.facts))
+        })
+    }
+}
