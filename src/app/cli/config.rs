@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use apolo_base::config::{Config, NodeFlags, Origin, SECRETS, SETTINGS};
+use apolo_base::config::{Config, NOTIFY_URL_VARIABLE, NodeFlags, Origin, SECRETS, SETTINGS};
 
 use super::{
     CommandFailure,
@@ -59,9 +59,9 @@ fn rows(config: &Config) -> Vec<Row> {
     };
     let settings = SETTINGS.iter().map(|setting| row(setting.key, (setting.show)(config)));
     let tokens = [&config.token, &config.api_token, &config.bot_token];
-    let secrets = SECRETS.into_iter().zip(tokens);
-    let secrets =
-        secrets.map(|(name, token)| row(name, token.as_ref().map(|_| "<set>".to_owned())));
+    let secrets = SECRETS.into_iter().zip(tokens.map(Option::is_some));
+    let secrets = secrets.chain([(NOTIFY_URL_VARIABLE, config.notify_url.is_some())]);
+    let secrets = secrets.map(|(name, is_set)| row(name, is_set.then(|| "<set>".to_owned())));
     settings.chain(secrets).collect()
 }
 
@@ -89,7 +89,7 @@ mod tests {
         let rows = rows(&load(&sources).unwrap().config);
 
         let row = |key: &str| rows.iter().find(|row| row.key == key).unwrap().clone();
-        assert_eq!(rows.len(), SETTINGS.len() + SECRETS.len());
+        assert_eq!(rows.len(), SETTINGS.len() + SECRETS.len() + 1);
         assert_eq!(row("intents").value.as_deref(), Some("GUILDS"));
         assert_eq!(row("intents").origin, "the environment variable DISCORD_INTENTS");
         assert_eq!((row("voters").source, row("name").source), ("default", "host"));

@@ -15,7 +15,7 @@ const GROUPS: [(&str, &str); 7] = [
 
 /// The headings of the settings. A command's own flags come first, under "Options".
 const SETTING_GROUPS: [(&str, &str); 8] = [
-    ("The node", "data-dir name config log-format log-level"),
+    ("The node", "data-dir name config notify-after log-format log-level"),
     ("Ports", "http-addr bot-addr gateway-addr discord-addr quic-addr web-forward"),
     ("Waiting events", "repeats hold-commands hold-notes backlog-size backlog-time wait-for"),
     (
@@ -42,7 +42,10 @@ const EVERYDAY: [(&str, &str); 4] = [
         "data-dir name config log-level http-addr deploy hold-commands discover expect ca-dir join-token-file bot-shards",
     ),
     ("dev", "nodes shards guilds event-rate for data-dir log-level deploy hold-commands intents"),
-    ("doctor", "json live watch resume-proxy yes data-dir config intents total-shards ca-dir"),
+    (
+        "doctor",
+        "json notify live watch resume-proxy yes data-dir config intents total-shards ca-dir",
+    ),
 ];
 
 fn with_grouped_flags(command: clap::Command) -> clap::Command {

@@ -183,8 +183,8 @@ Examples:
 
 Every setting has a flag, an environment variable and a key in the file that
 --config names. Secrets are read only from the environment: DISCORD_TOKEN,
-APOLO_API_TOKEN and APOLO_BOT_TOKEN. Add _FILE to the variable's name to give a
-file that holds the secret.
+APOLO_API_TOKEN, APOLO_BOT_TOKEN and APOLO_NOTIFY_URL. Add _FILE to the
+variable's name to give a file that holds the secret.
 
 Exit status: 0 done, 1 failed, 64 wrong arguments or settings.";
 

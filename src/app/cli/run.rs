@@ -85,7 +85,10 @@ pub(super) async fn node(
     new_sessions: bool,
     bot: BotArguments,
 ) -> Result<(), CommandFailure> {
-    config.require_token()?;
+    // The nodes of `apolo dev` tell nobody.
+    if !config.require_token()?.is_simulated() {
+        config.find_notify_url(Path::new(".env"))?;
+    }
     if bot.is_placed && std::mem::take(&mut config.spares) {
         warn_in_log(
             &config,

@@ -3,10 +3,12 @@
 use std::{fmt::Write as _, time::Duration};
 
 use console::{Style, Term};
+use serde::Serialize;
 
 use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
 use apolo_ports::api::{
-    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, causes, readiness,
+    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, bot_readiness,
+    causes, overall_verdict, readiness,
 };
 
 use super::{
@@ -34,6 +36,7 @@ with NO.
 Examples:
   apolo status --watch
   apolo status --ready && echo ready
+  apolo status --check >/dev/null || echo the bot is down
   apolo status --json | jq '.nodes[] | {name, role, shards}'
   apolo status --endpoint http://10.0.0.7:3000")]
 pub(super) struct Arguments {
@@ -43,8 +46,11 @@ pub(super) struct Arguments {
     /// Exit with status 1 unless the node is ready
     #[arg(long)]
     ready: bool,
+    /// Exit with status 1 if the bot is down, as /ready?for=bot says
+    #[arg(long)]
+    check: bool,
     /// Refresh every second, until Ctrl-C
-    #[arg(long, short, conflicts_with = "ready")]
+    #[arg(long, short, conflicts_with_all = ["ready", "check"])]
     watch: bool,
     /// Show the long form, with every warning
     #[arg(long, short)]
@@ -53,9 +59,23 @@ pub(super) struct Arguments {
     flags: FlagsOrDev,
 }
 
+/// The API's answer, with the word that the short form begins with.
+#[derive(Serialize)]
+struct JudgedView<'a> {
+    verdict: HealthStatus,
+    #[serde(flatten)]
+    view: &'a StatusView,
+}
+
+impl<'a> JudgedView<'a> {
+    fn of(view: &'a StatusView) -> Self {
+        Self { verdict: overall_verdict(view), view }
+    }
+}
+
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     // A check must not pass because of a simulation.
-    let client = if arguments.ready {
+    let client = if arguments.ready || arguments.check {
         ApiClient::new(&configure(arguments.flags.named)?)?
     } else {
         arguments.flags.client()?
@@ -65,12 +85,17 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     }
     let view = client.view().await?;
     if arguments.json {
-        say_json(&view)?;
+        say_json(&JudgedView::of(&view))?;
     } else {
         show(&view, arguments.verbose)?;
     }
     if arguments.ready && !readiness(&view).ready {
         return Err(CommandFailure::failed(format!("{} is not ready", view.node.name)));
+    }
+    if arguments.check
+        && let Some(down) = bot_readiness(&view).conditions.iter().find(|it| !it.holds)
+    {
+        return Err(CommandFailure::failed(format!("critical: {}", down.detail)));
     }
     Ok(())
 }
@@ -81,7 +106,7 @@ async fn watch(client: &ApiClient, json: bool, verbose: bool) -> Result<(), Comm
     loop {
         let seen = client.view().await;
         match seen {
-            Ok(view) if json => say_line_of_json(&view)?,
+            Ok(view) if json => say_line_of_json(&JudgedView::of(&view))?,
             Ok(view) => clear().and_then(|()| show(&view, verbose))?,
             Err(failure) if json => warn(&failure.message()),
             Err(failure) => redraw(&failure.message())?,

@@ -44,6 +44,7 @@ pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
 pub(crate) use logins::{DiscordLogins, LoginCount};
+pub(crate) use monitors::notify::send_test;
 pub(crate) use own_bot::OwnBotLink;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Finds the bot's token in its `.env` file.
+//! Finds the bot's token and the webhook's URL in the bot's `.env` file.
 //!
 //! The syntax is that of dotenv for Node.js and of python-dotenv: the last assignment counts, a quoted value may have
 //! several lines, and `#` ends an unquoted one. `${NAME}`, `${NAME:-default}` and `$NAME` are expanded. A line that is no
@@ -10,7 +10,9 @@ use std::{
     path::{self, Path},
 };
 
-use super::{Config, ConfigError, Environment, Origin, SECRETS, SETTINGS, secret::BOT_TOKEN_NAMES};
+use super::{
+    Config, ConfigError, Environment, NotifyUrl, Origin, SECRETS, SETTINGS, secret::BOT_TOKEN_NAMES,
+};
 use crate::model::{Token, text};
 
 /// The largest file that is read. Some hold certificates.
@@ -47,6 +49,14 @@ pub(super) fn token(path: &Path, environment: &Environment) -> Result<Token, Con
             path.display()
         ))
     })
+}
+
+/// The webhook's URL. A file that can't be read has none.
+pub(super) fn notify_url(path: &Path) -> Result<Option<NotifyUrl>, ConfigError> {
+    let text = read(path).ok().flatten().unwrap_or_default();
+    let written = variables(&text, &Environment::of_process()).into_iter().collect();
+    NotifyUrl::read(&written)
+        .map_err(|error| ConfigError::Conflict(format!("in {}: {error}", path.display())))
 }
 
 /// The variables that may hold a real token, in the environment and in the files `.env*` and `*.env` of a folder.

@@ -158,6 +158,12 @@ impl ConfigError {
             Self::Secret { origin, .. } if origin.to_string().contains(secret::DISCORD_TOKEN) => {
                 Some("Expected only the token, as Discord's developer portal shows it.".to_owned())
             }
+            Self::Secret {
+                origin: Origin::Environment(variable) | Origin::SecretFile { variable, .. },
+                ..
+            } if variable.starts_with(super::NOTIFY_URL_VARIABLE) => {
+                Some("Expected the URL of a webhook, as Discord's `Copy Webhook URL` gives it.".to_owned())
+            }
             Self::Secret { .. } => Some("Expected only the token, on one line.".to_owned()),
             Self::SecretTwice { variable } => {
                 Some(format!("Unset one of them. Keep {variable}_FILE if your secrets are mounted as files."))

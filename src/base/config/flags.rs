@@ -21,7 +21,7 @@ pub struct Flags<const CLIENT: bool> {
 }
 
 /// Flags for secrets. They are recognised only to explain why they are refused.
-const SECRETS: &[&str] = &["token", "discord-token", "api-token", "join-token"];
+const SECRETS: &[&str] = &["token", "discord-token", "api-token", "join-token", "notify-url"];
 
 impl<const CLIENT: bool> Flags<CLIENT> {
     /// The sources for [`load`](super::load).

@@ -6,7 +6,8 @@ use crate::data_dir;
 use crate::model::text;
 
 use super::{
-    Config, ConfigError, ConfigErrors, Environment, Invalid, Origin, SETTINGS, Setting, Sources,
+    Config, ConfigError, ConfigErrors, Environment, Invalid, NOTIFY_URL_VARIABLE, NotifyUrl,
+    Origin, SETTINGS, Setting, Sources,
     error::closest,
     file::{self, Texts},
     secret, value,
@@ -71,8 +72,9 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
     config.token = keep(secret::read(environment, secret::DISCORD_TOKEN));
     config.api_token = keep(secret::read(environment, secret::API_TOKEN));
     config.bot_token = keep(secret::read(environment, secret::BOT_TOKEN));
-    let secrets =
-        SECRETS.iter().filter_map(|name| Some((*name, secret::origin(environment, name)?)));
+    config.notify_url = NotifyUrl::read(environment).map_err(|it| errors.push(it)).ok().flatten();
+    let secrets = SECRETS.into_iter().chain([NOTIFY_URL_VARIABLE]);
+    let secrets = secrets.filter_map(|name| Some((name, secret::origin(environment, name)?)));
     config.origins.extend(secrets);
     if config.name.is_empty() {
         config.name = host_name();
@@ -214,6 +216,8 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         "APOLO_API_TOKEN_FILE",
         "APOLO_BOT_TOKEN",
         "APOLO_BOT_TOKEN_FILE",
+        NOTIFY_URL_VARIABLE,
+        "APOLO_NOTIFY_URL_FILE",
     ];
     let known: BTreeSet<&str> = SETTINGS
         .iter()

@@ -25,6 +25,7 @@ pub mod fuzz;
 mod hold_notes;
 mod intents;
 mod load;
+mod notify;
 mod presence;
 mod rest_limit;
 mod secret;
@@ -41,6 +42,7 @@ pub use flags::{ClientFlags, Flags, NodeFlags};
 pub use hold_notes::{HoldNotes, Note};
 pub use intents::{INTENTS, Intents, NamedIntent};
 pub use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, Loaded, SECRETS, host_name, load};
+pub use notify::{NOTIFY_URL_VARIABLE, NotifyUrl};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
 pub use rest_limit::RestLimit;
 pub use settings::{SETTINGS, Scope, Setting};
@@ -181,6 +183,12 @@ pub struct Config {
     /// Whether a new cluster gets the intents of its bot's first IDENTIFY, and an existing one keeps its own.
     #[doc(hidden)]
     pub takes_bots_intents: bool,
+    /// The webhook that is told of lasting troubles.
+    #[doc(hidden)]
+    pub notify_url: Option<NotifyUrl>,
+    /// How long a trouble must last for that.
+    #[doc(hidden)]
+    pub notify_after: Duration,
     /// Where each setting and each secret came from, by its key or variable; without those that are the default.
     pub(crate) origins: BTreeMap<&'static str, Origin>,
 }
@@ -225,6 +233,15 @@ impl Config {
     pub fn find_token(&mut self, path: &Path) -> Result<(), ConfigError> {
         if self.token.is_none() {
             self.token = Some(dot_env::token(path, &Environment::of_process())?);
+        }
+        Ok(())
+    }
+
+    /// Takes the webhook's URL from the bot's `.env` file, unless it is set.
+    #[doc(hidden)]
+    pub fn find_notify_url(&mut self, path: &Path) -> Result<(), ConfigError> {
+        if self.notify_url.is_none() {
+            self.notify_url = dot_env::notify_url(path)?;
         }
         Ok(())
     }
@@ -307,6 +324,8 @@ impl Default for Config {
             endpoint: None,
             rest_limit: RestLimit::Auto,
             takes_bots_intents: false,
+            notify_url: None,
+            notify_after: Duration::ZERO,
             origins: BTreeMap::new(),
         };
         for setting in SETTINGS {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::model::{Token, text};
 
-use super::{ConfigError, Environment, Origin};
+use super::{ConfigError, Environment, NOTIFY_URL_VARIABLE, Origin};
 
 /// The variable for the bot's token. With `_FILE`, it names a file with the token.
 pub(super) const DISCORD_TOKEN: &str = "DISCORD_TOKEN";
@@ -30,6 +30,7 @@ pub(super) fn variable_for(key: &str) -> Option<&'static str> {
         "apolo-bot-token" => Some(BOT_TOKEN),
         "api-token" | "apolo-api-token" => Some(API_TOKEN),
         "join-token" | "apolo-join-token" => Some(JOIN_TOKEN),
+        "notify-url" | "apolo-notify-url" => Some(NOTIFY_URL_VARIABLE),
         _ => None,
     }
 }

@@ -4,7 +4,9 @@ use url::Url;
 
 use crate::model::ShardTotal;
 
-use super::{Config, HoldNotes, Intents, Invalid, Presence, RestLimit, bot_settings, value};
+use super::{
+    Config, HoldNotes, Intents, Invalid, Presence, RestLimit, bot_settings, notify, value,
+};
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
 #[derive(Debug)]
@@ -505,6 +507,7 @@ pub const SETTINGS: &[Setting] = &[
         },
         show: |config| Some(value::shown_span(config.shard_spawn_delay)),
     },
+    notify::AFTER,
     Setting {
         key: "log-format",
         env: &["APOLO_LOG_FORMAT"],

@@ -15,6 +15,9 @@ use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
 pub struct Cause {
     /// The kind of its trouble, or the name of its condition.
     pub kind: String,
+    /// The nodes that have this trouble.
+    #[serde(skip)]
+    pub nodes: Vec<String>,
     /// `Healthy` for a note. The first cause has the verdict.
     pub level: HealthStatus,
     /// What is wrong, and on which nodes.
@@ -31,9 +34,7 @@ pub struct Cause {
 /// Each cause once, the worst first.
 #[must_use]
 pub fn causes(view: &StatusView) -> Vec<Cause> {
-    let (warnings, failing) = (warnings(view), readiness(view).conditions);
-    let failing = failing.into_iter().filter(|it| !it.holds).map(|it| of_condition(it, view));
-    let all: Vec<_> = warnings.iter().cloned().chain(failing).chain(of_shards(view)).collect();
+    let (warnings, all) = (warnings(view), all_troubles(view));
     let mut roots: Vec<_> = all.iter().filter(|it| !it.follows_from(&all, &view.paths)).collect();
     roots.sort_by_key(|it| (Reverse(it.level as u8), it.kind().urgency()));
     let copies = view.gateway.as_ref().and_then(|it| it.copies.as_ref());
@@ -41,11 +42,12 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
     let mut causes = Vec::new();
     while let Some(&first) = roots.first() {
         let alike = roots.extract_if(.., |it| *it == first || it.is_like(first));
-        let nodes = list_names(alike.filter_map(|it| it.node.as_deref()));
+        let nodes: Vec<_> = alike.filter_map(|it| it.node.clone()).collect();
         let mut cause = Cause {
             kind: first.kind.clone(),
             level: first.level,
-            text: first.text_for(&nodes),
+            text: first.text_for(&list_names(nodes.iter().map(String::as_str))),
+            nodes,
             error: error.take_if(|_| first.kind().rules().shows_error),
             step: first.step(),
             is_warning: warnings.contains(first),
@@ -60,6 +62,13 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
         first.level = worst;
     }
     causes
+}
+
+/// The warnings, the failing conditions and the missing shards, whether or not they are causes.
+pub(super) fn all_troubles(view: &StatusView) -> Vec<Trouble> {
+    let failing = readiness(view).conditions.into_iter().filter(|it| !it.holds);
+    let failing = failing.map(|it| of_condition(it, view));
+    warnings(view).into_iter().chain(failing).chain(of_shards(view)).collect()
 }
 
 /// `a, b and c`.

@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{CopyStatus, StatusView, TroubleKind};
 use apolo_base::model::UnixMillis;
 
 /// How far before the end of a process's output its error is looked for. A stack trace follows it.
 const ERROR_LINES_MAX: usize = 60;
 
 /// The most characters of that error, which are two rows of a terminal.
-const ERROR_CHARS_MAX: usize = 190;
+pub(super) const ERROR_CHARS_MAX: usize = 190;
 
 /// Which lines a caller wants.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -52,10 +53,27 @@ pub struct LogLine {
     pub text: String,
 }
 
+impl StatusView {
+    /// The output that says why the bot does not run, if it has crashed.
+    pub fn crashed_output(&self) -> Option<LogsRequest> {
+        let rows = &self.gateway.as_ref()?.copies.as_ref()?.rows;
+        let crashed = rows.iter().find(|it| it.status == CopyStatus::Crashed);
+        let unready = rows.iter().find(|it| it.status != CopyStatus::Ready);
+        let bot_shard = crashed.or(unready).and_then(|it| it.bot_shard);
+        let has_crashed = crashed.is_some() || self.has_trouble(TroubleKind::BotCrashes);
+        has_crashed.then(|| LogsRequest { after: String::new(), bot_shard })
+    }
+}
+
 impl LogsView {
+    /// The beginning of [`Self::error_line`].
+    pub(crate) fn last_error(&self) -> Option<String> {
+        Some(self.error_line()?.chars().take(ERROR_CHARS_MAX).collect())
+    }
+
     /// The line that most likely says why the bot has crashed. The newest process may be the next one, so the one before it
     /// counts too.
-    pub(crate) fn last_error(&self) -> Option<String> {
+    pub fn error_line(&self) -> Option<String> {
         let lines = || self.lines.iter().rev().filter(|it| !it.text.trim().is_empty());
         let newest = lines().next()?;
         let is_same =
@@ -70,7 +88,7 @@ impl LogsView {
             },
             |it| it.text.clone(),
         );
-        Some(text.chars().take(ERROR_CHARS_MAX).collect())
+        Some(text)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The data types of the API. The HTTP API, consumers, the node and the command line share them.
 //!
 //! - [`StatusView`] is one node's view of itself and of the cluster. [`readiness`] derives from it whether the node is
-//!   ready, and [`causes()`] what a person has to know.
+//!   ready, and [`causes()`] what a person has to know. [`bot_readiness`] is for outside monitors, and [`Notifier`]
+//!   decides when the owner gets a message.
 //! - [`KvRequest`], [`JobsRequest`], [`TokenAsk`] and [`ChangeRequest`] are requests to a node.
 //! - The node implements [`Source`], which answers them.
 //!
@@ -9,6 +10,7 @@
 //! commands of different versions talk to each other.
 
 mod causes;
+mod check;
 mod commands;
 mod consumer_wait;
 mod copies;
@@ -19,6 +21,7 @@ mod jobs;
 mod kv;
 mod logs;
 mod notes;
+mod notify;
 mod paths;
 mod ready;
 mod reshard;
@@ -31,6 +34,7 @@ mod troubles;
 mod view;
 
 pub use causes::{Cause, causes, list_names};
+pub use check::{bot_readiness, overall_verdict};
 pub use commands::{CommandTimes, CommandsView};
 pub use copies::{CopiesView, CopyRow, CopyStatus, CrashLoop};
 pub(crate) use copies::{copy_readiness, update_readiness};
@@ -47,6 +51,7 @@ pub use kv::{
     KvText, RequestError, ScoreChange,
 };
 pub use logs::{LogLine, LogsRequest, LogsView};
+pub use notify::{Notification, Notifier, WebhookMessage, is_speaker};
 pub use paths::{PathProblem, PathProblemKind};
 pub use ready::{Readiness, ReadinessCondition, gateway_readiness, readiness};
 pub use reshard::{

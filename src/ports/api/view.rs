@@ -40,6 +40,10 @@ pub struct StatusView {
     /// What is wrong anywhere in the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Trouble>,
+    /// For how long the bot has had no process, or too few shards have been ready, in milliseconds. It is measured once a
+    /// second, and 0 otherwise. Left out until the node has started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unserved_ms: Option<u64>,
     /// Whether the data directory is open.
     #[serde(default)]
     pub started: bool,

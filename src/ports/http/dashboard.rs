@@ -19,6 +19,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /ready?for=gateway    200 if the bot's processes can connect here, else 503
 /ready?for=update     the same, but 503 until this node's --bot-release has passed its trial
 /ready?for=copy       200 if a copy of the bot is ready here, else 503
+/ready?for=bot        503 while the bot is down, on every node: for outside monitors
 /startup              200 once the data directory is open, also while other nodes are missing
 /metrics              metrics for Prometheus
 /api/v1/openapi.json  this API as OpenAPI 3.1

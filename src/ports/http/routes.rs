@@ -16,14 +16,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{
-    ChangeRequest, HealthBody, LogsRequest, Source, copy_readiness, gateway_readiness, readiness,
-    update_readiness,
+    ChangeRequest, HealthBody, LogsRequest, Source, bot_readiness, copy_readiness,
+    gateway_readiness, readiness, update_readiness,
 };
 use apolo_base::model::{ShardId, Token};
 
 use super::{
     access::ConnectionKind,
-    audit, backup, dashboard, guilds, jobs, kv, openapi, reshard,
+    audience, audit, backup, dashboard, guilds, jobs, kv, openapi, reshard,
     shared::{CallerContext, Shared, answer, bounded, problem, refusal},
     status,
     status_cache::StatusCache,
@@ -109,6 +109,7 @@ pub(super) fn router(
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn(bound_time))
         .layer(middleware::from_fn(audit::record))
+        .layer(middleware::from_fn_with_state(shared.clone(), audience::classify))
         .with_state(shared)
 }
 
@@ -137,8 +138,12 @@ async fn ready(
         Ok(Some("gateway")) => gateway_readiness(&shared.source.view()),
         Ok(Some("update")) => update_readiness(&shared.source.view()),
         Ok(Some("copy")) => copy_readiness(&shared.source.view()),
+        Ok(Some("bot")) => bot_readiness(&shared.source.view()),
         Ok(Some(_)) | Err(_) => {
-            return problem(StatusCode::BAD_REQUEST, "`for` must be `gateway`, `update` or `copy`");
+            return problem(
+                StatusCode::BAD_REQUEST,
+                "`for` must be `gateway`, `update`, `copy` or `bot`",
+            );
         }
     };
     let code = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -12,10 +12,11 @@ use axum::{
 use tokio::time::timeout;
 
 use super::{
+    audience::Audience,
     shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
-use crate::api::{CopyStatus, HealthBody, LogsRequest, ShardHistory, StatusView, TroubleKind};
+use crate::api::{HealthBody, ShardHistory, StatusView};
 use apolo_base::model::ShardId;
 
 /// How long the status waits for the bot's output. A silent node must not hold it up.
@@ -36,18 +37,23 @@ async fn health(State(shared): State<Shared>) -> Response {
     Json(HealthBody::from(shared.source.view())).into_response()
 }
 
-async fn status(asked: CallerContext) -> Response {
-    Json(survey_for(asked).await).into_response()
+async fn status(Extension(audience): Extension<Audience>, asked: CallerContext) -> Response {
+    Json(survey_for(audience, asked).await).into_response()
 }
 
-async fn cluster(asked: CallerContext) -> Response {
-    Json(without_shards(survey_for(asked).await)).into_response()
+async fn cluster(Extension(audience): Extension<Audience>, asked: CallerContext) -> Response {
+    Json(without_shards(survey_for(audience, asked).await)).into_response()
 }
 
 /// The status, with as much as this caller may see.
-async fn survey_for((State(shared), Extension(kind), headers): CallerContext) -> StatusView {
+async fn survey_for(
+    audience: Audience,
+    (State(shared), Extension(kind), headers): CallerContext,
+) -> StatusView {
     let mut view = shared.source.survey().await;
-    if refusal(&shared, kind, &headers).is_none() {
+    if audience == Audience::Stranger {
+        (view.bot_name, view.application) = (None, None);
+    } else if refusal(&shared, kind, &headers).is_none() {
         shared.source.operations().name_files(&mut view);
         add_last_error(&shared, &mut view).await;
     }
@@ -55,15 +61,9 @@ async fn survey_for((State(shared), Extension(kind), headers): CallerContext) ->
 }
 
 async fn add_last_error(shared: &Shared, view: &mut StatusView) -> Option<()> {
-    let keeps_crashing = view.has_trouble(TroubleKind::BotCrashes);
-    let copies = view.gateway.as_mut()?.copies.as_mut()?;
-    let crashed = copies.rows.iter().find(|it| it.status == CopyStatus::Crashed);
-    let unready = copies.rows.iter().find(|it| it.status != CopyStatus::Ready);
-    if crashed.is_some() || keeps_crashing {
-        let bot_shard = crashed.or(unready).and_then(|it| it.bot_shard);
-        let logs = shared.source.operations().logs(LogsRequest { after: String::new(), bot_shard });
-        copies.last_error = timeout(OUTPUT_WITHIN, logs).await.ok()?.ok()?.last_error();
-    }
+    let logs = shared.source.operations().logs(view.crashed_output()?);
+    let error = timeout(OUTPUT_WITHIN, logs).await.ok()?.ok()?.last_error();
+    view.gateway.as_mut()?.copies.as_mut()?.last_error = error;
     Some(())
 }
 

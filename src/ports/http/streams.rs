@@ -6,7 +6,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     extract::{Query, State, rejection::QueryRejection},
     http::{HeaderMap, StatusCode, header},
     response::{
@@ -27,6 +27,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    audience::Audience,
     shared::{Shared, problem},
     status_cache::StatusCache,
 };
@@ -129,15 +130,18 @@ async fn events(
 
 /// Streams the node's status every second, as the events `shards` (only changed ones), `ready` and `status` (without
 /// the shards).
-async fn status(State(shared): State<Shared>) -> Response {
+async fn status(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+) -> Response {
     let Ok(place) = Arc::clone(&shared.status_readers).try_acquire_owned() else {
         return full();
     };
-    let reader =
-        unfold(StatusReader::new(shared.source, shared.status_cache), |mut reader| async move {
-            let messages = reader.next().await;
-            Some((iter(messages), reader))
-        });
+    let reader = StatusReader { audience, ..StatusReader::new(shared.source, shared.status_cache) };
+    let reader = unfold(reader, |mut reader| async move {
+        let messages = reader.next().await;
+        Some((iter(messages), reader))
+    });
     stream(reader.flatten(), place, shared.stop)
 }
 
@@ -145,6 +149,7 @@ async fn status(State(shared): State<Shared>) -> Response {
 struct StatusReader {
     source: Arc<dyn Source>,
     status_cache: StatusCache,
+    audience: Audience,
     due: Instant,
     /// The rows that the reader has, by shard.
     sent: Vec<Arc<ShardRow>>,
@@ -154,7 +159,14 @@ struct StatusReader {
 
 impl StatusReader {
     fn new(source: Arc<dyn Source>, status_cache: StatusCache) -> Self {
-        Self { source, status_cache, due: Instant::now(), sent: Vec::new(), from: 0 }
+        Self {
+            source,
+            status_cache,
+            audience: Audience::Trusted,
+            due: Instant::now(),
+            sent: Vec::new(),
+            from: 0,
+        }
     }
 
     async fn next(&mut self) -> Vec<Event> {
@@ -174,7 +186,7 @@ impl StatusReader {
         }
         messages.extend(json("ready", &seen.ready));
         // This is the last message. A reader that has it has the complete status.
-        messages.extend(json("status", &seen.head));
+        messages.extend(json("status", &seen.head_for(self.audience)));
         messages
     }
 

@@ -3,6 +3,7 @@
 mod causes;
 mod control;
 mod logs;
+mod notify;
 mod owns;
 mod refused;
 mod repeats;

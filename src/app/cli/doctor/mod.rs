@@ -30,12 +30,16 @@ exit status is 1 if a check fails; warnings do not count.
 Examples:
   DISCORD_TOKEN=… apolo doctor
   apolo doctor --config /etc/apolo.toml --json
+  apolo doctor --notify
   DISCORD_TOKEN=… apolo doctor --live
   kubectl exec apolo-bot-0 -- apolo doctor")]
 pub(super) struct Arguments {
     /// Print the checks as JSON
     #[arg(long)]
     json: bool,
+    /// Instead, send a test message to the webhook in APOLO_NOTIFY_URL
+    #[arg(long, conflicts_with = "live")]
+    notify: bool,
     /// Instead, try with a test bot what Discord does not document; asks, takes three minutes, and spends 3 to 8 identifies
     #[arg(long)]
     live: bool,
@@ -123,7 +127,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         findings.extend(found);
         Ok(())
     };
-    if arguments.live {
+    if arguments.notify {
+        config.find_notify_url(".env".as_ref())?;
+        tell(vec![notify(&config).await])?;
+    } else if arguments.live {
         let options =
             live::LiveOptions { watch: arguments.watch, resume_proxy, is_confirmed: arguments.yes };
         tell(live::checks(&config, no_token, options).await?)?;
@@ -149,6 +156,22 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         0 => Ok(()),
         1 => Err(CommandFailure::failed("1 check failed")),
         count => Err(CommandFailure::failed(format!("{count} checks failed"))),
+    }
+}
+
+/// Sends a test message to the owner's webhook.
+async fn notify(config: &Config) -> Finding {
+    let fix = "copy the URL of a channel's webhook from Discord, and set APOLO_NOTIFY_URL in the environment or in .env";
+    let Some(url) = &config.notify_url else {
+        return Finding::failure("notify", "APOLO_NOTIFY_URL is not set", fix);
+    };
+    match node::send_test(url, &config.name).await {
+        Ok(()) => Finding::ok("notify", "the webhook has accepted a test message"),
+        Err(error) => Finding::failure(
+            "notify",
+            format!("the webhook fails: {error}"),
+            format!("check the network, or {fix}"),
+        ),
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::view::NodeView;
-use apolo_base::config::Config;
+use apolo_base::config::{Config, NotifyUrl};
 use apolo_base::model::{NodeId, Token, UnixMillis, Unpoisoned as _};
 use apolo_consensus::state::{NodePresence, NodeRecord, State};
 use apolo_ports::api::{LogLine, LogsRequest, LogsView};
@@ -67,7 +67,8 @@ impl BotOutput {
     pub(in crate::app::node) fn new(config: &Config) -> Self {
         let secrets = [&config.token, &config.api_token, &config.bot_token];
         let kept = KeptOutput { processes: Vec::new(), last_id: UnixMillis::now().0 * 1_000 };
-        let secrets = secrets.into_iter().flatten().cloned().collect();
+        let url = config.notify_url.as_ref().map(NotifyUrl::secret);
+        let secrets = secrets.into_iter().flatten().chain(url).cloned().collect();
         Self { kept: Arc::new(Mutex::new(kept)), secrets }
     }
 

@@ -1,6 +1,12 @@
 //! The API's source from the start of the process. It shows what the node waits for, and later the running node.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use tokio::{sync::watch, time::Instant};
@@ -10,12 +16,14 @@ use crate::app::node::{
     NodeError,
     monitors::{clocks::NodeClocks, health::troubles_at_start, ticks::Ticks},
 };
+use apolo_base::config::{Config, Origin};
+use apolo_base::log::warn;
 use apolo_base::model::{DiskSpace, NodeId, UnixMillis, whole_millis};
 use apolo_base::telemetry::Metrics;
 use apolo_base::vital::VitalTasks;
 use apolo_consensus::cluster::Waiting;
 use apolo_consensus::raft::{Leadership, RaftHandle};
-use apolo_ports::api::{self, NotStarted, Operations, Source, StatusView};
+use apolo_ports::api::{self, NodeDiagnosis, NotStarted, Operations, Source, StatusView};
 use apolo_ports::timeline::Timeline;
 
 /// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
@@ -30,18 +38,42 @@ pub(in crate::app::node) struct StartupStatus {
     timeline: Timeline,
     started: Instant,
     node: OnceLock<NodeView>,
+    /// Whether `--http-addr` has its default, and whether a caller from the internet has used that.
+    is_open_by_default: bool,
+    has_met_stranger: AtomicBool,
 }
 
 impl StartupStatus {
     pub(in crate::app::node) fn new(
-        name: String,
+        config: &Config,
         metrics: Option<Metrics>,
         waiting: watch::Receiver<Option<Waiting>>,
         core: watch::Receiver<Option<NodeCore>>,
         clocks: NodeClocks,
     ) -> Self {
         let (timeline, started) = (Timeline::new(UnixMillis::now()), Instant::now());
-        Self { name, metrics, waiting, core, clocks, timeline, started, node: OnceLock::new() }
+        Self {
+            name: config.name.clone(),
+            metrics,
+            waiting,
+            core,
+            clocks,
+            timeline,
+            started,
+            node: OnceLock::new(),
+            is_open_by_default: config.origin("http-addr") == Origin::Default,
+            has_met_stranger: AtomicBool::new(false),
+        }
+    }
+
+    /// The node, once it has started.
+    pub(in crate::app::node) fn running(&self) -> Option<&NodeView> {
+        self.node.get()
+    }
+
+    /// Whether the node belongs to a cluster, even if it does not reach it.
+    pub(in crate::app::node) fn has_been_member(&self) -> bool {
+        self.running().is_some() || self.core.borrow().is_some()
     }
 
     /// What other nodes are told about this one.
@@ -63,13 +95,16 @@ impl StartupStatus {
     pub(in crate::app::node) fn open(&self, node: NodeView) {
         let _opened_once = self.node.set(node);
     }
-}
 
-impl Source for StartupStatus {
-    fn view(&self) -> StatusView {
-        if let Some(node) = self.node.get() {
-            return node.view();
+    /// Adds the notes that concern only this process.
+    fn with_own_notes(&self, mut view: StatusView) -> StatusView {
+        if self.has_met_stranger.load(Ordering::Relaxed) {
+            view.troubles.push(NodeDiagnosis::OpenPort.trouble(&self.name));
         }
+        view
+    }
+
+    fn starting_view(&self) -> StatusView {
         let waiting = self.waiting.borrow().clone();
         let started = waiting != Some(Waiting::Opening);
         let let_in = matches!(waiting, Some(Waiting::Discord { .. }));
@@ -100,10 +135,16 @@ impl Source for StartupStatus {
             ..core.as_ref().map(NodeCore::pulse).unwrap_or_default()
         }
     }
+}
+
+impl Source for StartupStatus {
+    fn view(&self) -> StatusView {
+        self.with_own_notes(self.node.get().map_or_else(|| self.starting_view(), NodeView::view))
+    }
 
     fn survey(&self) -> BoxFuture<'_, StatusView> {
         match self.node.get() {
-            Some(node) => node.survey().boxed(),
+            Some(node) => node.survey().map(|view| self.with_own_notes(view)).boxed(),
             None => ready(self.view()).boxed(),
         }
     }
@@ -120,6 +161,13 @@ impl Source for StartupStatus {
                 self.metrics.as_ref().map(Metrics::render).unwrap_or_default()
             }
         }
+    }
+
+    fn meet_stranger(&self, address: IpAddr) -> bool {
+        if self.is_open_by_default && !self.has_met_stranger.swap(true, Ordering::Relaxed) {
+            warn!(caller = %address, "{}", NodeDiagnosis::OpenPort.trouble(&self.name).text);
+        }
+        self.is_open_by_default
     }
 
     fn operations(&self) -> &dyn Operations {
@@ -174,7 +222,7 @@ mod tests {
         let nobody = watch::Sender::new(None);
         let clocks = NodeClocks::new("apolo-0".to_owned());
         let startup_status = StartupStatus::new(
-            "apolo-0".to_owned(),
+            &Config::default(),
             None,
             waiting.subscribe(),
             nobody.subscribe(),
@@ -187,5 +235,18 @@ mod tests {
             let view = startup_status.view();
             assert!(view.started && view.waiting.is_some(), "{view:?}");
         }
+    }
+
+    #[test]
+    fn strangers_at_the_default_address_cause_one_note() {
+        let (waiting, core) = (watch::channel(None).1, watch::channel(None).1);
+        let clocks = NodeClocks::new(String::new());
+        let status = StartupStatus::new(&Config::default(), None, waiting, core, clocks);
+        assert_eq!(status.view().troubles, []);
+
+        assert!([7, 8].into_iter().all(|it| status.meet_stranger([203, 0, 113, it].into())));
+
+        let [note] = &status.view().troubles[..] else { panic!("one note") };
+        assert!(note.text.contains("--http-addr"));
     }
 }

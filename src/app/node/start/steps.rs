@@ -7,8 +7,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{assemble::Parts, discord::DiscordApi, entry::NodeEntry, member::ClusterMember};
 use crate::app::node::{
-    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, default_ports,
-    endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
+    Node, NodeError, Options,
+    admin::startup_status::StartupStatus,
+    candidates, default_ports,
+    endpoint::Endpoints,
+    host::Host,
+    monitors::{clocks::NodeClocks, notify},
+    threads::Threads,
 };
 use apolo_base::config::Config;
 use apolo_consensus::cluster::Waiting;
@@ -33,15 +38,15 @@ pub(in crate::app::node) async fn start(
 
     // 2. Serve HTTP, which shows from now on what the node waits for.
     let (waiting, core) = (watch::Sender::new(Some(Waiting::Opening)), watch::Sender::new(None));
-    let (name, waits) = (config.name.clone(), waiting.subscribe());
-    let clocks = NodeClocks::new(name.clone());
+    let (waits, clocks) = (waiting.subscribe(), NodeClocks::new(config.name.clone()));
     let startup_status = Arc::new(StartupStatus::new(
-        name,
+        &config,
         metrics.clone(),
         waits,
         core.subscribe(),
         clocks.clone(),
     ));
+    notify::start(&config, &startup_status);
     let source = Arc::clone(&startup_status) as Arc<dyn api::Source>;
     let http = HttpServer::start_on(listener, config.api_token.clone(), source);
 

@@ -56,6 +56,8 @@ pub enum NodeDiagnosis<'a> {
     Paused { lasted: Duration },
     NewSessions,
     Path(&'a PathProblem),
+    OpenPort,
+    WebhookFails { why: &'a str },
 
     BotIgnoresPings,
     BotSilent { silent_for: Duration },
@@ -299,6 +301,16 @@ impl NodeDiagnosis<'_> {
                     PathProblemKind::LinkSlow => (Kind::LinkSlow, Healthy),
                 };
                 (kind, level, problem.to_string())
+            }
+            Self::OpenPort => {
+                let text = format!(
+                    "the HTTP port of {node} has been reached from the internet: close it in the firewall, or set \
+                     --http-addr to a private address, such as 127.0.0.1:3000"
+                );
+                (Kind::OpenPort, Healthy, text)
+            }
+            Self::WebhookFails { why } => {
+                (Kind::WebhookFails, Healthy, format!("the webhook of {node} fails: {why}"))
             }
             Self::BotIgnoresPings => {
                 let text = format!(

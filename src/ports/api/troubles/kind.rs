@@ -62,6 +62,7 @@ pub enum TroubleKind {
     NewSessions,
     NoApi,
     Note,
+    OpenPort,
     Paused,
     PayloadSkipped,
     RestAlone,
@@ -74,6 +75,7 @@ pub enum TroubleKind {
     Starved,
     Store,
     Unconnected,
+    WebhookFails,
     /// A kind of a later version. Its trouble is shown, and explains no other.
     #[serde(other)]
     Unknown,
@@ -90,6 +92,22 @@ pub(in crate::api) struct KindRules {
     pub(in crate::api) is_shared: bool,
     /// Whether the bot's last error belongs to it.
     pub(in crate::api) shows_error: bool,
+    pub(in crate::api) topic: TopicRule,
+}
+
+/// Which troubles share one message to the owner. A note causes none in any case.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) enum TopicRule {
+    /// Those of this kind and node.
+    Own,
+    /// All for which a node is away.
+    Absence,
+    /// All for which the bot does not run.
+    Bot,
+    /// All for which shards are not connected.
+    Shards,
+    /// The owner has caused it, and gets no message.
+    Never,
 }
 
 impl TroubleKind {
@@ -109,7 +127,15 @@ impl TroubleKind {
 
     pub(in crate::api) const fn rules(self) -> KindRules {
         use TroubleKind::*;
-        let plain = KindRules { effects: &[], step: None, is_shared: false, shows_error: false };
+        let plain = KindRules {
+            effects: &[],
+            step: None,
+            is_shared: false,
+            shows_error: false,
+            topic: TopicRule::Own,
+        };
+        let (of_absence, of_bot) = (plain.topic(TopicRule::Absence), plain.topic(TopicRule::Bot));
+        let of_shards = plain.topic(TopicRule::Shards).step("See `apolo shards`.");
         match self {
             Member => plain.explains(&[&[Lease, Leader, Consumers], Self::NO_SHARDS]),
             NoQuorum => plain.explains(&[
@@ -118,7 +144,7 @@ impl TroubleKind {
                 Self::UNSERVED,
             ]),
             Halt => plain.explains(&[Self::NO_SHARDS, Self::UNSERVED]),
-            BotCrashes => plain
+            BotCrashes => of_bot
                 .explains(&[&[NoBot, CopyEnded, CopyFailed, DeployFailed], Self::UNSERVED])
                 .step("Fix the code, and run `apolo deploy`.")
                 .with_error(),
@@ -132,32 +158,33 @@ impl TroubleKind {
                 plain.explains(&[&[Lease, Leader, RestAlone]]).step("Look for a slow disk or link.")
             }
             Lease => plain.explains(&[&[Leader, ShardsDown]]),
-            BotStopped => plain.explains(&[Self::UNSERVED]),
-            NoBot => plain.explains(&[&[CopyEnded], Self::UNSERVED]).with_error(),
-            CopyEnded => plain.explains(&[Self::UNSERVED]).with_error(),
+            BotStopped => plain.explains(&[Self::UNSERVED]).topic(TopicRule::Never),
+            NoBot => of_bot.explains(&[&[CopyEnded], Self::UNSERVED]).with_error(),
+            CopyEnded => of_bot.explains(&[Self::UNSERVED]).with_error(),
             BotSilent => plain
                 .explains(&[&[Behind, Commands]])
                 .step("See `apolo logs`. To replace the process now, run `apolo deploy`."),
-            Lost => plain.explains(&[&[LinkDown]]).step(
+            Lost => of_absence.explains(&[&[LinkDown]]).step(
                 "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`.",
             ),
-            Silent => plain.explains(&[&[LinkDown]]).step("Start it, or repair its network."),
-            Shards => plain.explains(&[&[ShardsDown]]).step("See `apolo shards`."),
+            Silent => of_absence.explains(&[&[LinkDown]]).step("Start it, or repair its network."),
+            Shards => of_shards.explains(&[&[ShardsDown]]),
             Consumers => plain.explains(&[&[ShardsUnstarted]]),
-            ShardsDown | ShardsUnstarted => plain.step("See `apolo shards`."),
+            ShardsDown | ShardsUnstarted => of_shards,
             Commands => plain.step("See `apolo logs`."),
             CommandsWithheld => {
                 plain.step("Catch the errors of its answers, and run `apolo deploy`.")
             }
             RestBypassed => plain.step("Remove its REST proxy, or `--hold-commands`."),
-            BotShardEnded => plain.with_error(),
-            NoApi | CopyFailed => plain.shared(),
-            Behind | BotAwaited | BotDisplaced | Bypassed | ClientSlow | CopiedData
-            | DeployFailed | Disk | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters
-            | Flapping | Format | GuildsSuspended | Leader | LinkDown | LinkSlow | Loading
-            | Log | NewRelease | NewSessions | Note | Paused | PayloadSkipped | RestAlone
-            | RestBanned | RestInvalid | ResumeRefused | Starved | Store | Unconnected
-            | Unknown => plain,
+            BotShardEnded => of_bot.with_error(),
+            NoApi => plain.shared(),
+            CopyFailed => of_bot.shared(),
+            BotAwaited | Loading | Unconnected => of_bot,
+            Behind | BotDisplaced | Bypassed | ClientSlow | CopiedData | DeployFailed | Disk
+            | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters | Flapping | Format
+            | GuildsSuspended | Leader | LinkDown | LinkSlow | Log | NewRelease | NewSessions
+            | Note | OpenPort | Paused | PayloadSkipped | RestAlone | RestBanned | RestInvalid
+            | ResumeRefused | Starved | Store | WebhookFails | Unknown => plain,
         }
     }
 
@@ -192,6 +219,10 @@ impl KindRules {
 
     const fn step(self, step: &'static str) -> Self {
         Self { step: Some(step), ..self }
+    }
+
+    const fn topic(self, topic: TopicRule) -> Self {
+        Self { topic, ..self }
     }
 
     const fn shared(self) -> Self {

@@ -15,6 +15,7 @@ use super::{GatewayView, PathProblem, RestView, StatusView};
 use apolo_base::model::HealthStatus;
 
 pub use diagnosis::{Diagnosis, NodeDiagnosis};
+pub(super) use kind::TopicRule;
 pub use kind::TroubleKind;
 
 /// Something that is wrong with a node, the cluster or the bot. It fails no probe.
@@ -23,7 +24,8 @@ pub use kind::TroubleKind;
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
     /// `starved`, `botCrashes`, `botSilent`, `botDisplaced`, `clientSlow`, `botStopped`, `copyFailed`, `newRelease`,
-    /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, or the kind of a path problem.
+    /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, `webhookFails`,
+    /// `openPort`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    process::ExitStatus,
     sync::Arc,
     time::Duration,
 };
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 
 use apolo_base::model::LogIndex;
 use apolo_consensus::state::State;
-use apolo_consensus::state::copies::{Copies, StartReason};
+use apolo_consensus::state::copies::{Copies, CopyReport, StartReason};
 use apolo_ports::api::CrashLoop;
 
 /// So many crashes in a row are no accident. A copy moves after as many.
@@ -25,6 +26,8 @@ pub(super) struct CrashHistory {
     seen: Arc<Copies>,
     applied: LogIndex,
     pub(super) restarts: RestartCounts,
+    /// The ends since the first state, except those with exit status 0.
+    pub(super) witnessed: u32,
     streaks: BTreeMap<u32, CrashStreak>,
 }
 
@@ -47,7 +50,7 @@ struct CrashStreak {
 impl CrashHistory {
     /// Takes the next state.
     pub(super) fn observe(&mut self, state: &State, now: Instant) {
-        self.applied = state.applied();
+        let is_first = std::mem::replace(&mut self.applied, state.applied()) == LogIndex::default();
         self.streaks.retain(|_, it| now - it.last < STREAK_GAP_MAX);
         let before = std::mem::replace(&mut self.seen, Arc::clone(state.copies()));
         for (id, copy) in &state.copies().placed {
@@ -57,6 +60,9 @@ impl CrashHistory {
             if restarts > 0 {
                 *self.restarts.counts.entry(shard).or_default() += restarts;
                 self.restarts.until = self.applied;
+            }
+            if !is_first && !has_ended_well(&copy.report) {
+                self.witnessed += ends;
             }
             // A node that has just started also sees ends after which the bot has worked.
             let crashes = ends.min(copy.report.ends_since_ready);
@@ -100,10 +106,15 @@ impl CrashHistory {
     }
 }
 
+/// Whether the last process has exited with status 0. The replicated state has that only in the words of `ExitStatus`.
+fn has_ended_well(report: &CopyReport) -> bool {
+    report.last_end == Some(ExitStatus::default().to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_consensus::state::copies::{CopyCommand, CopyReport, fixtures::Hosts};
+    use apolo_consensus::state::copies::{CopyCommand, fixtures::Hosts};
     use apolo_ports::api::Diagnosis;
 
     /// Two crashes on each of two nodes, a second apart.
@@ -133,6 +144,24 @@ mod tests {
         history.observe(&hosts.0, now);
 
         assert_eq!((history.crash_loop(now), history.restarts.counts[&0]), (None, 4));
+    }
+
+    #[test]
+    fn neither_a_crash_before_the_nodes_start_nor_exit_status_0_is_witnessed() {
+        let (mut hosts, mut history) = (Hosts::new(0, false), CrashHistory::default());
+        let id = hosts.start_on(1)[0];
+
+        let witnessed = [(1, 1), (2, 0), (3, 1)].map(|(restarts, status)| {
+            let last_end = Some(format!("exit status: {status}"));
+            hosts.change(CopyCommand::Report(
+                id,
+                CopyReport { restarts, last_end, ..Default::default() },
+            ));
+            history.observe(&hosts.0, Instant::now());
+            history.witnessed
+        });
+
+        assert_eq!(witnessed, [0, 0, 1]);
     }
 
     #[test]

@@ -42,7 +42,7 @@ use delays::{CALM_TICK, Delays};
 use troubles::{ObservedNode, SILENT_FROM};
 use wire::NodeSigns;
 
-pub(in crate::app::node) use wire::{HealthCursor, HealthReport};
+pub(in crate::app::node) use wire::{HealthCursor, HealthReport, WebhookSign};
 
 /// How often the bot's name is read, while it is unknown and afterwards.
 const NAME_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
@@ -74,6 +74,9 @@ struct KnownHealth {
     commands: Option<CommandsView>,
     crash_loop: Option<CrashLoop>,
     troubles: Vec<Trouble>,
+    /// Since when the bot has had no process, or too few shards.
+    unserved_since: Option<Instant>,
+    webhook: Option<WebhookSign>,
 }
 
 impl HealthMonitor {
@@ -108,7 +111,8 @@ impl HealthMonitor {
         troubles.retain(|it| !is_connected || it.kind() != TroubleKind::NoBot);
         let dropped_lines = apolo_base::telemetry::dropped_log_lines();
         troubles.extend((dropped_lines > 0).then(|| Diagnosis::Log { dropped_lines }.trouble()));
-        StatusView { bot_name, commands: known.commands, troubles, ..view }
+        let unserved_ms = Some(known.unserved_since.map_or(0, |it| whole_millis(it.elapsed())));
+        StatusView { bot_name, commands: known.commands, troubles, unserved_ms, ..view }
     }
 
     /// Adds what the nodes have measured.
@@ -165,6 +169,23 @@ impl HealthMonitor {
             await_discord: waiting.map(|(id, _)| *id).chain(own).collect(),
             last_start: starts.max().map(Duration::from_millis),
         }
+    }
+
+    /// Passes on the state of this node's webhook, and returns the names of the other nodes that have one.
+    pub(in crate::app::node) fn exchange_webhooks(
+        &self,
+        own: WebhookSign,
+        state: &State,
+    ) -> Vec<String> {
+        let mut known = self.known();
+        known.webhook = Some(own);
+        let others = known.heard.iter().filter(|(_, (_, signs))| signs.webhook.is_some());
+        others.filter_map(|(id, _)| Some(state.nodes().get(id)?.name.clone())).collect()
+    }
+
+    /// How often the bot has crashed on any node since this one has started.
+    pub(in crate::app::node) fn crashes(&self) -> u32 {
+        self.known().crashes.witnessed
     }
 
     /// Of how many other nodes this one has heard.
@@ -235,6 +256,7 @@ impl HealthMonitor {
             bot_bypasses_api: self.connections.has_api_bypass(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
+            webhook: known.webhook.clone(),
             ..NodeSigns::of_the_disk(&self.pulse)
         }
     }

@@ -22,7 +22,7 @@ use crate::app::node::{
 };
 use apolo_base::config::Config;
 use apolo_base::log::{info, warn};
-use apolo_base::model::{Format, NodeId, UnixMillis};
+use apolo_base::model::{Format, HealthStatus, NodeId, UnixMillis};
 use apolo_base::vital::vital;
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::raft::{Leadership, RaftHandle};
@@ -140,6 +140,9 @@ impl HealthRounds {
             let crash_loop = self.monitor.known().crashes.crash_loop(now);
             let crash_loop = crash_loop.filter(|_| !state.bot_stop().is_stopped());
             troubles.extend(crash_loop.as_ref().map(|it| Diagnosis::BotCrashes(it).trouble()));
+            let lacks_shards = state.health().is_none_or(|it| it.status == HealthStatus::Critical);
+            let is_unserved = lacks_shards || self.botless_since.is_some();
+            lasting(&mut self.monitor.known().unserved_since, is_unserved, now);
             // 3. Tell.
             self.log(&troubles, now);
             self.show(commands, crash_loop, troubles);

@@ -119,6 +119,10 @@ impl ObservedNode {
             signs.starved_percent.map(|percent| NodeDiagnosis::Starved { percent }),
             signs.paused_ms.map(|ms| NodeDiagnosis::Paused { lasted: Duration::from_millis(ms) }),
             signs.renews_sessions.then_some(NodeDiagnosis::NewSessions),
+            signs
+                .webhook
+                .as_ref()
+                .and_then(|it| Some(NodeDiagnosis::WebhookFails { why: it.failure.as_ref()? })),
         ];
         let losses = signs.losses.iter().filter_map(|loss| loss.trouble(&self.name));
         found.into_iter().flatten().map(|it| it.trouble(&self.name)).chain(losses).collect()

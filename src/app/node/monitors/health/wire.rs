@@ -76,6 +76,17 @@ pub(super) struct NodeSigns {
     /// What its shards have lately not got from Discord.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) losses: Vec<RecentLoss>,
+    /// Set if it can tell the owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) webhook: Option<WebhookSign>,
+}
+
+/// The state of a node's webhook.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::app::node) struct WebhookSign {
+    /// Why its last request has failed.
+    pub(in crate::app::node) failure: Option<String>,
 }
 
 impl NodeSigns {

@@ -1,0 +1,149 @@
+//! Puts a notification into words, and into the JSON of a Discord webhook.
+
+use std::{fmt::Write as _, time::Duration};
+
+use serde_json::{Value, json};
+use url::{Position, Url};
+
+use super::rules::is_alone;
+use crate::api::{Cause, StatusView, TroubleKind, logs::ERROR_CHARS_MAX};
+use apolo_base::model::{HealthStatus, escaped};
+
+/// More causes do not fit on a phone's screen.
+const CAUSES_MAX: usize = 3;
+
+/// The most characters of a cause's text. With their steps and the error, three stay below Discord's 2,000.
+const CAUSE_CHARS_MAX: usize = 400;
+
+/// Discord's message flag for a message that makes no sound.
+const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
+
+/// The least lengths of the three parts of Discord's tokens.
+const TOKEN_PARTS_MIN: [usize; 3] = [23, 6, 27];
+
+/// What is due.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Notification {
+    /// These causes, the worst first.
+    Troubles(Vec<Cause>),
+    /// Crashes, after which the bot runs again.
+    Crashes {
+        /// How many.
+        count: u32,
+    },
+    /// The end of an incident.
+    End {
+        /// The time from its first trouble to its last.
+        lasted: Duration,
+    },
+}
+
+/// A message for a webhook.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct WebhookMessage {
+    /// Its text.
+    pub content: String,
+    /// Whether it makes no sound.
+    pub is_silent: bool,
+}
+
+impl Notification {
+    /// Whether the bot's last error belongs into its message.
+    #[must_use]
+    pub fn shows_error(&self) -> bool {
+        match self {
+            Self::Troubles(causes) => causes.iter().any(|it| it.kind().rules().shows_error),
+            Self::Crashes { .. } => true,
+            Self::End { .. } => false,
+        }
+    }
+
+    /// Its message. `error` is a whole line of the bot's output.
+    #[must_use]
+    pub fn message(&self, view: &StatusView, error: Option<&str>) -> WebhookMessage {
+        let mut content = format!("{}: ", view.bot_name.as_deref().unwrap_or("apolo"));
+        content += &match self {
+            Self::Troubles(causes) => causes.iter().take(CAUSES_MAX).map(line_of).collect(),
+            Self::Crashes { count } => {
+                let times = if *count > 1 { format!(" {count} times") } else { String::new() };
+                format!("the bot has crashed{times}, and was started again. See `apolo logs`.\n")
+            }
+            Self::End { lasted } => {
+                let is_stopped = view.has_trouble(TroubleKind::BotStopped);
+                let stopped =
+                    if is_stopped { " The bot is stopped until `apolo start`." } else { "" };
+                format!("the trouble is over. It lasted {}.{stopped}\n", roughly(*lasted))
+            }
+        };
+        if let Some(error) = error.filter(|_| self.shows_error()) {
+            let _ = writeln!(
+                content,
+                "```\n{}\n```",
+                shortened(&without_secrets(error), ERROR_CHARS_MAX)
+            );
+        }
+        let _ = write!(content, "Seen from {}.", view.node.name);
+        if is_alone(view) {
+            content += " If the other nodes still run, so does the bot.";
+        }
+        WebhookMessage { content, is_silent: matches!(self, Self::End { .. }) }
+    }
+}
+
+impl WebhookMessage {
+    /// The body of its request. No text in it can mention a user or a role.
+    #[must_use]
+    pub fn body(&self) -> Value {
+        let mut body = json!({ "content": self.content, "allowed_mentions": { "parse": [] } });
+        if self.is_silent {
+            body["flags"] = SUPPRESS_NOTIFICATIONS.into();
+        }
+        body
+    }
+}
+
+fn line_of(cause: &Cause) -> String {
+    let word = if cause.level == HealthStatus::Critical { "critical" } else { "warning" };
+    let step = cause.step.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
+    let text = shortened(&escaped(cause.text.trim_end_matches('.')), CAUSE_CHARS_MAX);
+    format!("{word}: {text}.{step}\n")
+}
+
+fn roughly(span: Duration) -> String {
+    match span.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} minutes", seconds / 60),
+        seconds => format!("{} hours", seconds / 3_600),
+    }
+}
+
+fn shortened(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// A line without tokens, without the private parts of URLs, and without backticks, which would end its code block.
+fn without_secrets(line: &str) -> String {
+    let words: Vec<_> = line.split_whitespace().map(cut_url).collect();
+    let line = words.join(" ").replace('`', "'");
+    let is_in_token = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+    let tokens = line.split(|it| !is_in_token(it)).filter(|it| has_token(it));
+    let hidden = tokens.fold(line.clone(), |text, token| text.replace(token, "<redacted>"));
+    escaped(&hidden).to_string()
+}
+
+/// Keeps only the scheme and the host of a URL in a word.
+fn cut_url(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
+    // With an `@` after the host, a password has a `/`, and its beginning only looks like a host.
+    let url = Url::parse(&format!("any://{rest}")).ok();
+    let url = url.filter(|it| !it[Position::BeforePath..].contains('@'));
+    format!("{scheme}://{}", url.as_ref().and_then(Url::host_str).unwrap_or("…"))
+}
+
+fn has_token(text: &str) -> bool {
+    let lengths: Vec<_> = text.split('.').map(str::len).collect();
+    lengths.windows(3).any(|parts| parts.iter().zip(TOKEN_PARTS_MIN).all(|(it, min)| *it >= min))
+}
