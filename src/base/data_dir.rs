@@ -21,6 +21,9 @@ const GIT_IGNORE: &str = ".gitignore";
 /// Names the last command of a bot that has been ready on the node.
 pub const BOT_WAS_READY: &str = "bot-was-ready";
 
+/// The folder with the saved timeline and the bot's saved output.
+pub const HISTORY: &str = "history";
+
 /// The departure marker.
 pub const LEFT: &str = "left";
 
@@ -91,7 +94,7 @@ pub const fn is_exposed(mode: u32) -> bool {
 pub fn is_ours(name: &str) -> bool {
     let is_replaced =
         |name| [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING].contains(&name);
-    [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING].contains(&name)
+    [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING, HISTORY].contains(&name)
         || [GIT_IGNORE, BOT_WAS_READY, "apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
         || name.strip_suffix(".new").is_some_and(is_replaced)
         || name.starts_with(QUARANTINE_PREFIX)

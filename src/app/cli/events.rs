@@ -18,8 +18,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-Shows the last 1,024 events, at most since the start of the node's process. You
-can ask any node: all see the same events. Older ones are in the leader's log.
+Shows the last 1,024 events, also from before a restart. You can ask any node:
+all see the same events while they run. Older ones are in the leader's log.
 
 Examples:
   apolo events                        past events

@@ -16,10 +16,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-Each node keeps the last 1,000 lines of each process that it has started, and
-of the last three that have ended. A line begins with the node, the bot shard
-if there is one, and the process id. Tokens are hidden. With --endpoint, this
-needs APOLO_API_TOKEN.
+Each node keeps the last 1,000 lines of each process that it has started, of the
+last three that have ended, and of the last one that has worked, also across a
+restart. A line begins with the node, the bot shard if there is one, and the
+process id. Tokens are hidden. With --endpoint, this needs APOLO_API_TOKEN.
 
 Examples:
   apolo logs                          recent lines from all nodes

@@ -35,6 +35,11 @@ pub trait Host: fmt::Debug + Send + Sync {
 
     /// A lease that has not begun. The host sees to it that its fences come down when it ends.
     fn lease(&self, timing: Timing) -> OwnLease;
+
+    /// Whether the node saves its history, which takes real files and threads.
+    fn saves_history(&self) -> bool {
+        false
+    }
 }
 
 /// The machine that this process runs on.
@@ -66,5 +71,9 @@ impl Host for RealHost {
 
     fn lease(&self, timing: Timing) -> OwnLease {
         OwnLease::new(Clock::Boottime, timing)
+    }
+
+    fn saves_history(&self) -> bool {
+        true
     }
 }

@@ -5,6 +5,7 @@
 //! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
 //!   own runtime. `default_ports` decides which ports may move, and `own_bot` serves a bot's supervisor.
 //! - `copies` places the copies of the bot's command, and tells this node which to run.
+//! - `history` saves the timeline and the bot's output.
 //! - `intents` lets the cluster's intents follow the bot.
 //! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
@@ -15,6 +16,7 @@ mod copies;
 mod default_ports;
 mod endpoint;
 mod error;
+mod history;
 #[doc(hidden)]
 pub mod host;
 mod intents;
@@ -66,7 +68,7 @@ use tokio::{
     sync::{Notify, watch},
     task::JoinHandle,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::app::kubernetes::Pod;
 use apolo_base::config::Config;
@@ -163,6 +165,7 @@ pub struct Node {
     control: JoinHandle<()>,
     discord: JoinHandle<Option<ClusterConfigError>>,
     upkeep: JoinHandle<()>,
+    history: Option<AbortOnDropHandle<()>>,
     permits: JoinHandle<()>,
     token: TokenStanding,
     discord_rest: Arc<DiscordRest>,

@@ -170,6 +170,9 @@ impl Supervision {
                 (self.was_ready, self.has_run) = (true, true);
                 self.supervisor.note_ready();
             }
+            if let Some(node) = self.supervisor.node.as_ref().filter(|_| is_ready) {
+                node.output.note_ready(pid, has_passed);
+            }
             let has_logged_in = process.life.has_logged_in;
             let has_changed = |it: &ProcessClaims| {
                 it.is_ready() != is_ready || !has_logged_in && !it.signs().lacks_all_connections

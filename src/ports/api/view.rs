@@ -389,7 +389,7 @@ pub struct ShardHistory {
     /// Its current state.
     #[serde(flatten)]
     pub row: ShardRow,
-    /// Its events, oldest first. They begin at the earliest when the node that answers was started.
+    /// Its events, oldest first. The node that answers knows those from the time in which it has run.
     pub history: Vec<Arc<TimelineEntry>>,
 }
 

@@ -130,6 +130,14 @@ impl FactKind {
         matches!(self, Self::NodeLost | Self::ShardDead | Self::Halted | Self::BotMissing)
     }
 
+    /// Whether it is worth a write to the disk. Shards reconnect and move all the time.
+    pub const fn is_notable(self) -> bool {
+        !matches!(
+            self,
+            Self::ShardReady | Self::ShardDisconnected | Self::ShardMoved | Self::Handoff
+        )
+    }
+
     /// Whether it is about the bot's processes. Older versions of `apolo events` can't read a list with these kinds.
     pub(crate) const fn is_of_the_bot(self) -> bool {
         matches!(self, Self::BotMissing | Self::BotConnected)

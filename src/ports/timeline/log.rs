@@ -16,7 +16,7 @@ pub const ENTRIES_MAX: usize = 1_024;
 /// The most shard ids in all entries together. They take some megabytes as JSON. The oldest entries are dropped first.
 const SHARDS_NAMED_MAX: usize = 256 * 1024;
 
-/// The entries since this process has started. Clones share them.
+/// The latest entries. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Timeline(Arc<Inner>);
 
@@ -24,7 +24,7 @@ pub struct Timeline(Arc<Inner>);
 struct Inner {
     kept: Mutex<KeptEntries>,
     last: watch::Sender<u64>,
-    /// The start time of this process. Every id is higher.
+    /// The start time of this process. Every id is higher, except those of restored entries.
     first: u64,
 }
 
@@ -51,26 +51,42 @@ impl Timeline {
         let mut id = before;
         for fact in facts {
             id += 1;
-            let entry = fact.entry(id, at);
-            kept.shards += entry.shards.len();
-            kept.entries.push_back(Arc::new(entry));
-            while kept.entries.len() > ENTRIES_MAX || kept.shards > SHARDS_NAMED_MAX {
-                let Some(oldest) = kept.entries.pop_front() else { break };
-                kept.shards -= oldest.shards.len();
-            }
+            kept.add(Arc::new(fact.entry(id, at)));
         }
         if id > before {
             self.0.last.send_replace(id);
         }
     }
 
-    /// The entries after `id`, oldest first. If this process has not used `id`, it comes from another process, and all
+    /// Puts the entries of an earlier process before those of this one. They keep their ids, unless the clock has gone
+    /// back since, as on a machine without a battery.
+    pub fn restore(&self, earlier: Vec<TimelineEntry>) {
+        let ahead = earlier.iter().map(|it| it.id.saturating_sub(self.0.first)).max().unwrap_or(0);
+        let earlier =
+            earlier.into_iter().map(|it| TimelineEntry { id: it.id.saturating_sub(ahead), ..it });
+        let mut kept = self.kept();
+        let own = std::mem::take(&mut *kept).entries;
+        earlier.map(Arc::new).chain(own).for_each(|entry| kept.add(entry));
+    }
+
+    /// All entries, oldest first.
+    #[must_use]
+    pub fn entries(&self) -> Vec<Arc<TimelineEntry>> {
+        self.since(0)
+    }
+
+    /// The id after which the entries of this process begin.
+    #[must_use]
+    pub fn first_id(&self) -> u64 {
+        self.0.first
+    }
+
+    /// The entries after `id`, oldest first. If this process has not come to `id`, it is from another node, and all
     /// entries are returned.
     #[must_use]
     pub fn since(&self, id: u64) -> Vec<Arc<TimelineEntry>> {
         let kept = self.kept();
-        let known = (self.0.first..=*self.0.last.borrow()).contains(&id);
-        let id = if known { id } else { 0 };
+        let id = if id <= *self.0.last.borrow() { id } else { 0 };
         kept.entries.iter().filter(|entry| entry.id > id).cloned().collect()
     }
 
@@ -91,5 +107,37 @@ impl Timeline {
 
     fn kept(&self) -> MutexGuard<'_, KeptEntries> {
         self.0.kept.lock().unpoisoned()
+    }
+}
+
+impl KeptEntries {
+    fn add(&mut self, entry: Arc<TimelineEntry>) {
+        self.shards += entry.shards.len();
+        self.entries.push_back(entry);
+        while self.entries.len() > ENTRIES_MAX || self.shards > SHARDS_NAMED_MAX {
+            let Some(oldest) = self.entries.pop_front() else { break };
+            self.shards -= oldest.shards.len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restored_entries_come_first_and_a_reader_gets_each_once_even_if_the_clock_went_back() {
+        for (started, expected) in [(500, [101, 102, 501]), (50, [49, 50, 51])] {
+            let timeline = Timeline::new(UnixMillis(started));
+            timeline.push([Fact::of_the_bot(true)], UnixMillis(0));
+
+            timeline.restore(
+                [101, 102].map(|id| Fact::of_the_bot(false).entry(id, UnixMillis(0))).to_vec(),
+            );
+
+            let ids = |after| Vec::from_iter(timeline.since(after).iter().map(|it| it.id));
+            assert_eq!((ids(0), ids(expected[1])), (expected.to_vec(), vec![expected[2]]));
+            assert_eq!(timeline.forgotten_since(0), 0);
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The timeline of the cluster, in plain sentences: nodes that joined or were lost, shards that moved, and how long
 //! these shards were down.
 //!
-//! Each node derives its timeline from the replicated state. So all nodes report the same events, each since its own
-//! start. The timeline is kept only in memory. For earlier events, see the log of the node that led at the time.
+//! Each node derives its timeline from the replicated state. So all nodes report the same events, each for the time in
+//! which it has run. The node saves its timeline, and restores it at its next start.
 //! Whether the bot has a process is not all in the state, so the node's health monitor adds that.
 //!
 //! ```text

@@ -1,10 +1,14 @@
 //! What the owner sees of the bot's copies: `apolo logs` and `apolo events`.
 
-use std::fs::{self, File};
+use std::{
+    fs::{self, File},
+    os::unix::fs::PermissionsExt as _,
+};
 
 use harness::{
     NodeProcess,
     discord::quiet_discord,
+    machines::{Library, Machines, Trouble},
     nodes::{Nodes, PATIENT, TOKEN},
     said, until,
 };
@@ -52,4 +56,40 @@ async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process()
     until("the crash", async || prints(host, &["events"]).contains("has ended (exit status: 3)"))
         .await;
     assert!(!nodes.get(host, "api/v1/events?bot=true").await.unwrap().contains("copyCrashed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_error_and_the_events_outlast_failing_starts_a_kill_and_a_stop() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let (run, folder) = ("apolo run -- node answers.mjs", machines.folder(0));
+    let saved = |name| folder.join("apolo-data/history").join(name);
+    let has = |name, text| fs::read_to_string(saved(name)).is_ok_and(|it| it.contains(text));
+    machines.start(0, run);
+    machines.places(0).await;
+    fs::write(folder.join("broken"), "0").unwrap();
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+    until("five more crashes", async || machines.copies(0).await.unwrap().rows[0].restarts > 5)
+        .await;
+    assert!(has("output.json", "is broken") && has("events.json", "SIGKILL"));
+
+    machines.nodes.kill(0);
+    machines.start(0, run);
+    until("the node", async || machines.copies(0).await.is_some()).await;
+    machines.stop(0, "TERM").await;
+    machines.start(0, run);
+
+    until("the node", async || machines.copies(0).await.is_some()).await;
+    assert!(machines.succeed(0, "apolo logs").contains("] ready "));
+    assert_eq!(machines.succeed(0, "apolo events").matches("SIGKILL").count(), 1);
+    assert_eq!(fs::metadata(saved("output.json")).unwrap().permissions().mode() & 0o777, 0o600);
+
+    machines.stop(0, "TERM").await;
+    fs::write(saved("output.json"), "{").unwrap();
+    fs::create_dir(saved("output.new")).unwrap();
+    machines.start(0, run);
+
+    until("the note", async || said(&machines.run(0, "apolo status")).contains("can't save its"))
+        .await;
+    assert!(machines.nodes.log(0).contains("history/output.json is lost"));
+    assert!(machines.succeed(0, "apolo events").contains("SIGKILL"));
 }

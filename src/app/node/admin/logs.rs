@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::{sync::Notify, time::Instant};
 
 use super::view::NodeView;
 use apolo_base::config::{Config, NotifyUrl};
@@ -18,9 +20,13 @@ use apolo_ports::api::{LogLine, LogsRequest, LogsView};
 const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 128 * 1024;
 
-/// How many ended processes are kept: of one bot shard, and in all.
+/// How many ended processes are kept: of one bot shard, and in all. The last ones that have worked are kept too, so
+/// that failing starts do not displace the first error.
 const ENDED_MAX: usize = 3;
 const ENDED_IN_ALL_MAX: usize = 32;
+
+/// A process that has run for this long is not a part of a crash loop.
+const LASTED_FROM: Duration = Duration::from_mins(5);
 
 /// The most JSON in one node's answer, which must fit into a frame of one mebibyte.
 const PAGE_BYTES_MAX: usize = 960 * 1024;
@@ -29,6 +35,7 @@ const PAGE_BYTES_MAX: usize = 960 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct BotOutput {
     kept: Arc<Mutex<KeptOutput>>,
+    ended: Arc<Notify>,
     /// What no line may contain.
     pub(crate) secrets: Arc<[Token]>,
 }
@@ -47,11 +54,51 @@ struct KeptProcess {
     bot_shard: Option<u32>,
     lines: VecDeque<(u64, LogLine)>,
     bytes: usize,
+    progress: ProcessProgress,
+}
+
+/// How far a process has come.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum ProcessProgress {
+    #[default]
+    Started,
+    Ready,
+    /// It has been ready for as long as the trial of a deploy takes.
+    Passed,
+    /// It has passed, and has ended only after [`LASTED_FROM`].
+    Lasted,
+}
+
+/// A process, as the history stores it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::app::node) struct SavedProcess {
+    pid: u32,
+    bot_shard: Option<u32>,
+    progress: ProcessProgress,
+    lines: Vec<SavedLine>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SavedLine {
+    id: u64,
+    at_ms: UnixMillis,
+    number: u64,
+    text: String,
 }
 
 /// Takes the lines of one process, which counts as ended when the last clone is dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct ProcessOutput(BotOutput, Arc<Mutex<KeptProcess>>);
+pub(crate) struct ProcessOutput(Arc<RunningProcess>);
+
+#[derive(Debug)]
+struct RunningProcess {
+    output: BotOutput,
+    kept: Arc<Mutex<KeptProcess>>,
+    started: Instant,
+}
 
 /// One node's newest lines, without its name.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -69,28 +116,55 @@ impl BotOutput {
         let kept = KeptOutput { processes: Vec::new(), last_id: UnixMillis::now().0 * 1_000 };
         let url = config.notify_url.as_ref().map(NotifyUrl::secret);
         let secrets = secrets.into_iter().flatten().chain(url).cloned().collect();
-        Self { kept: Arc::new(Mutex::new(kept)), secrets }
+        Self { kept: Arc::new(Mutex::new(kept)), ended: Arc::default(), secrets }
     }
 
     /// Adds a process, and forgets the oldest ended ones.
     pub(crate) fn of_process(&self, pid: u32, bot_shard: Option<u32>) -> ProcessOutput {
         let process =
             Arc::new(Mutex::new(KeptProcess { pid, bot_shard, ..KeptProcess::default() }));
-        let (mut kept, mut ended) = (self.kept(), Vec::<Option<u32>>::new());
-        kept.processes.reverse();
-        kept.processes.retain(|other| {
-            let shard = other.lock().unpoisoned().bot_shard;
-            let later = ended.iter().filter(|it| **it == shard).count();
-            let (runs, fits) =
-                (Arc::strong_count(other) > 1, later < ENDED_MAX && ended.len() < ENDED_IN_ALL_MAX);
-            if !runs && fits {
-                ended.push(shard);
-            }
-            runs || fits
-        });
-        kept.processes.reverse();
+        let mut kept = self.kept();
+        kept.forget_oldest();
         kept.processes.push(Arc::clone(&process));
-        ProcessOutput(self.clone(), process)
+        ProcessOutput(Arc::new(RunningProcess {
+            output: self.clone(),
+            kept: process,
+            started: Instant::now(),
+        }))
+    }
+
+    /// Notes that a running process is ready, and whether it has passed its trial.
+    pub(crate) fn note_ready(&self, pid: u32, has_passed: bool) {
+        let kept = self.kept();
+        let mut newest_first = kept.processes.iter().rev().map(|it| it.lock().unpoisoned());
+        if let Some(mut process) = newest_first.find(|it| it.pid == pid) {
+            process.progress =
+                if has_passed { ProcessProgress::Passed } else { ProcessProgress::Ready };
+        }
+    }
+
+    /// Waits until a process has ended and all its lines are kept, unless that has happened since the last call.
+    pub(in crate::app::node) async fn process_ended(&self) {
+        self.ended.notified().await;
+    }
+
+    /// All kept processes, the oldest first.
+    pub(in crate::app::node) fn saved(&self) -> Vec<SavedProcess> {
+        self.kept().processes.iter().map(|it| it.lock().unpoisoned().saved()).collect()
+    }
+
+    /// Takes the processes of an earlier start of the node, before this one has any.
+    pub(in crate::app::node) fn restore(&self, processes: Vec<SavedProcess>) {
+        let mut kept = self.kept();
+        for SavedProcess { pid, bot_shard, progress, lines } in processes {
+            let mut process = KeptProcess { pid, bot_shard, progress, ..KeptProcess::default() };
+            for line in lines {
+                // The clock may have gone back.
+                kept.last_id = kept.last_id.max(line.id);
+                process.add(line);
+            }
+            kept.processes.push(Arc::new(Mutex::new(process)));
+        }
     }
 
     /// The lines after an id. An id that this node has not reached is from before its restart.
@@ -121,20 +195,62 @@ impl BotOutput {
     }
 }
 
+impl KeptOutput {
+    fn forget_oldest(&mut self) {
+        let mut ended = Vec::<(Option<u32>, ProcessProgress)>::new();
+        self.processes.reverse();
+        self.processes.retain(|process| {
+            if Arc::strong_count(process) > 1 {
+                return true;
+            }
+            let KeptProcess { bot_shard, progress, .. } = *process.lock().unpoisoned();
+            let later = || ended.iter().filter(|it| it.0 == bot_shard);
+            let is_wanted = later().count() < ENDED_MAX || later().all(|it| it.1 < progress);
+            let fits = is_wanted && ended.len() < ENDED_IN_ALL_MAX;
+            ended.extend(fits.then_some((bot_shard, progress)));
+            fits
+        });
+        self.processes.reverse();
+    }
+}
+
+impl KeptProcess {
+    fn add(&mut self, SavedLine { id, at_ms, number, text }: SavedLine) {
+        let (pid, bot_shard) = (self.pid, self.bot_shard);
+        self.bytes += text.len();
+        self.lines
+            .push_back((id, LogLine { at_ms, node: String::new(), bot_shard, pid, number, text }));
+        while self.lines.len() > LINES_MAX || self.bytes > BYTES_MAX {
+            let Some((_, oldest)) = self.lines.pop_front() else { break };
+            self.bytes -= oldest.text.len();
+        }
+    }
+
+    fn saved(&self) -> SavedProcess {
+        let line =
+            |(id, LogLine { at_ms, number, text, .. })| SavedLine { id, at_ms, number, text };
+        let lines = self.lines.iter().cloned().map(line).collect();
+        SavedProcess { pid: self.pid, bot_shard: self.bot_shard, progress: self.progress, lines }
+    }
+}
+
 impl ProcessOutput {
     pub(crate) fn push(&self, text: String, at_ms: UnixMillis) {
-        let mut kept = self.0.kept();
-        let mut process = self.1.lock().unpoisoned();
-        let (pid, bot_shard) = (process.pid, process.bot_shard);
+        let mut kept = self.0.output.kept();
+        let mut process = self.0.kept.lock().unpoisoned();
         let number = process.lines.back().map_or(1, |(_, last)| last.number + 1);
         kept.last_id += 1;
-        process.bytes += text.len();
-        let line = LogLine { at_ms, node: String::new(), bot_shard, pid, number, text };
-        process.lines.push_back((kept.last_id, line));
-        while process.lines.len() > LINES_MAX || process.bytes > BYTES_MAX {
-            let Some((_, oldest)) = process.lines.pop_front() else { break };
-            process.bytes -= oldest.text.len();
+        process.add(SavedLine { id: kept.last_id, at_ms, number, text });
+    }
+}
+
+impl Drop for RunningProcess {
+    fn drop(&mut self) {
+        let mut process = self.kept.lock().unpoisoned();
+        if process.progress == ProcessProgress::Passed && self.started.elapsed() >= LASTED_FROM {
+            process.progress = ProcessProgress::Lasted;
         }
+        self.output.ended.notify_one();
     }
 }
 
@@ -232,6 +348,36 @@ mod tests {
 
         assert_eq!(pids(&output.page(0, None)), [1, 2, 17, 18, 19, 20]);
         assert_eq!(pids(&output.page(0, Some(1))), [2]);
+    }
+
+    #[test]
+    fn failing_starts_and_a_restart_displace_neither_the_last_process_that_passed_nor_the_last_ready_one()
+     {
+        let (output, restarted) = (output(), output());
+        for (pid, has_passed) in [(1, true), (2, true), (3, false), (4, false)] {
+            write(&output.of_process(pid, None), "", 1);
+            output.note_ready(pid, has_passed);
+        }
+
+        restarted.restore(output.saved());
+        (10..=20).for_each(|pid| write(&restarted.of_process(pid, None), "", 1));
+
+        assert_eq!(pids(&restarted.page(0, None)), [2, 4, 17, 18, 19, 20]);
+        assert_eq!(pids(&restarted.page(output.page(0, None).last_id, None)), [17, 18, 19, 20]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn processes_that_crash_soon_after_their_trial_do_not_displace_one_that_has_lasted() {
+        let output = output();
+
+        for (pid, lasts) in (1..=9).zip([LASTED_FROM].into_iter().chain([Duration::ZERO; 8])) {
+            let process = output.of_process(pid, None);
+            write(&process, "", 1);
+            output.note_ready(pid, true);
+            tokio::time::advance(lasts).await;
+        }
+
+        assert_eq!(pids(&output.page(0, None)), [1, 6, 7, 8, 9]);
     }
 
     #[test]

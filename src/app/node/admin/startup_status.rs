@@ -14,6 +14,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{gauges, peer_status::OwnStatus, view::NodeView};
 use crate::app::node::{
     NodeError,
+    history::SaveFailure,
     monitors::{clocks::NodeClocks, health::troubles_at_start, ticks::Ticks},
 };
 use apolo_base::config::{Config, Origin};
@@ -41,6 +42,7 @@ pub(in crate::app::node) struct StartupStatus {
     /// Whether `--http-addr` has its default, and whether a caller from the internet has used that.
     is_open_by_default: bool,
     has_met_stranger: AtomicBool,
+    pub(in crate::app::node) history_failure: SaveFailure,
 }
 
 impl StartupStatus {
@@ -63,6 +65,7 @@ impl StartupStatus {
             node: OnceLock::new(),
             is_open_by_default: config.origin("http-addr") == Origin::Default,
             has_met_stranger: AtomicBool::new(false),
+            history_failure: SaveFailure::default(),
         }
     }
 
@@ -101,6 +104,9 @@ impl StartupStatus {
         if self.has_met_stranger.load(Ordering::Relaxed) {
             view.troubles.push(NodeDiagnosis::OpenPort.trouble(&self.name));
         }
+        let unsaved =
+            self.history_failure.reason().map(|why| NodeDiagnosis::HistoryUnsaved { why });
+        view.troubles.extend(unsaved.map(|it| it.trouble(&self.name)));
         view
     }
 

@@ -202,6 +202,7 @@ impl Parts {
             control,
             discord: tokio::spawn(vital("the task that asks Discord", watching)),
             upkeep,
+            history: None,
             permits: self.threads.spawn(vital("the task that gets identify permits", permits)),
             token,
             discord_rest,

@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -11,6 +12,7 @@ use crate::app::node::{
     admin::startup_status::StartupStatus,
     candidates, default_ports,
     endpoint::Endpoints,
+    history::History,
     host::Host,
     monitors::{clocks::NodeClocks, notify},
     threads::Threads,
@@ -56,9 +58,13 @@ pub(in crate::app::node) async fn start(
     let threads = Threads::start(host.as_ref()).map_err(NodeError::Threads)?;
     let (told, vital, own) = (waiting.clone(), threads.vital_tasks(), config.clone());
     let opened = watch::Sender::new(false);
+    let history = host.saves_history().then(|| {
+        let (output, failure) = (endpoints.output.clone(), startup_status.history_failure.clone());
+        History::new(&config.data_dir, startup_status.told(), output, failure)
+    });
     let entry =
         NodeEntry { host, config: own, candidates, waiting, opened, core, clocks, vital, stop };
-    let member = match become_member(entry, &threads, &http).await {
+    let member = match become_member(entry, &threads, &http, history.as_ref()).await {
         Ok(member) => member,
         Err(error) => {
             http.stop().await;
@@ -81,7 +87,9 @@ pub(in crate::app::node) async fn start(
         endpoints,
         consumers,
     };
-    Box::pin(parts.assemble(member, discord, &told)).await
+    let mut node = Box::pin(parts.assemble(member, discord, &told)).await?;
+    node.history = history.map(|it| it.keep(node.stop.rest.clone()));
+    Ok(node)
 }
 
 /// The ports that are open from a node's start.
@@ -116,13 +124,15 @@ async fn become_member(
     entry: NodeEntry,
     threads: &Threads,
     http: &HttpServer,
+    history: Option<&History>,
 ) -> Result<ClusterMember, NodeError> {
     let (mut is_open, directory) = (entry.opened.subscribe(), entry.config.data_dir.clone());
     // Once this process owns the data directory, `apolo status` can connect to the socket in it.
     let socket = async {
-        match is_open.wait_for(|open| *open).await {
-            Ok(_) => {
+        match is_open.wait_for(|open| *open).await.map(drop) {
+            Ok(()) => {
                 apolo_base::data_dir::hide_from_git(&directory, "*");
+                OptionFuture::from(history.map(History::restore)).await;
                 http.serve_socket(&directory).map_err(NodeError::Socket)
             }
             Err(_never_opened) => Ok(()),

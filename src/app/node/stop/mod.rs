@@ -19,11 +19,11 @@ mod together;
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{OptionFuture, join};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Node, NodeError, start::member::ClusterMember};
+use super::{Node, NodeError, history::FILES_WITHIN, start::member::ClusterMember};
 use crate::app::kubernetes::Pod;
 use apolo_base::log::{error, info, warn};
 use apolo_consensus::state::{Command, claims::ClaimCommand};
@@ -198,7 +198,8 @@ impl Node {
         // 3. Stop the leader's loop and the background tasks, once no other stopping node needs them.
         together::wait_for_others(&self.member).await;
         self.stop.rest.cancel();
-        let _ = tokio::join!(self.control, self.discord, self.upkeep, self.permits);
+        let saved = OptionFuture::from(self.history.map(|it| timeout(FILES_WITHIN, it)));
+        let _ = tokio::join!(self.control, self.discord, self.upkeep, self.permits, saved);
         // 4. Hand over the leadership, then stop HTTP, Raft and the store.
         self.member.hand_leadership_over().await;
         self.http.stop().await;

@@ -56,6 +56,7 @@ pub enum NodeDiagnosis<'a> {
     Paused { lasted: Duration },
     NewSessions,
     Path(&'a PathProblem),
+    HistoryUnsaved { why: String },
     OpenPort,
     WebhookFails { why: &'a str },
 
@@ -301,6 +302,12 @@ impl NodeDiagnosis<'_> {
                     PathProblemKind::LinkSlow => (Kind::LinkSlow, Healthy),
                 };
                 (kind, level, problem.to_string())
+            }
+            Self::HistoryUnsaved { why } => {
+                let text = format!(
+                    "{node} can't save its events and the bot's output, so a restart loses them: {why}"
+                );
+                (Kind::HistoryUnsaved, Healthy, text)
             }
             Self::OpenPort => {
                 let text = format!(

@@ -53,6 +53,7 @@ pub enum TroubleKind {
     Flapping,
     Format,
     GuildsSuspended,
+    HistoryUnsaved,
     Leader,
     LinkDown,
     LinkSlow,
@@ -149,7 +150,9 @@ impl TroubleKind {
                 .step("Fix the code, and run `apolo deploy`.")
                 .with_error(),
             NoGateway => plain.explains(&[&[NoApi], Self::NO_SHARDS, Self::UNSERVED]).shared(),
-            DiskFull => plain.explains(&[&[Disk, Store, DiskStalled, GuildsSuspended]]).shared(),
+            DiskFull => plain
+                .explains(&[&[Disk, Store, DiskStalled, GuildsSuspended, HistoryUnsaved]])
+                .shared(),
             DiskStalled => {
                 plain.explains(&[&[Store]]).step("Check that disk, and what else writes to it.")
             }
@@ -182,9 +185,10 @@ impl TroubleKind {
             BotAwaited | Loading | Unconnected => of_bot,
             Behind | BotDisplaced | Bypassed | ClientSlow | CopiedData | DeployFailed | Disk
             | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters | Flapping | Format
-            | GuildsSuspended | Leader | LinkDown | LinkSlow | Log | NewRelease | NewSessions
-            | Note | OpenPort | Paused | PayloadSkipped | RestAlone | RestBanned | RestInvalid
-            | ResumeRefused | Starved | Store | WebhookFails | Unknown => plain,
+            | GuildsSuspended | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log
+            | NewRelease | NewSessions | Note | OpenPort | Paused | PayloadSkipped | RestAlone
+            | RestBanned | RestInvalid | ResumeRefused | Starved | Store | WebhookFails
+            | Unknown => plain,
         }
     }
 
