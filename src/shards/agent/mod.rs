@@ -47,6 +47,7 @@ pub use deliver::{outcome::OutcomeTotals, progress::Progress};
 pub use health::token::TokenStanding;
 pub use report::live_guild_counts::ShardGuildTotals;
 pub use report_sender::LocalReports;
+pub use resharding::is_refused_intent;
 pub(crate) use shard_registry::RegisteredShard;
 pub use shard_registry::{ShardNow, ShardRegistry};
 pub use tap::ShardTap;

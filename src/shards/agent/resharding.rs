@@ -10,6 +10,16 @@ use apolo_consensus::state::{Command, Shard, State, resharding::ReshardCommand};
 use apolo_discord::gateway::{FatalClose, Intents};
 use apolo_discord::guilds::OpenSets;
 
+/// Whether a resharding was aborted because Discord has refused a privileged intent. The replicated state has only the
+/// reason's text, so the words of `with_code` are stored data.
+pub fn is_refused_intent(reason: &str) -> bool {
+    reason.contains(&with_code(FatalClose(4014)))
+}
+
+fn with_code(FatalClose(code): FatalClose) -> String {
+    format!("with {code}")
+}
+
 /// The sets of shards, as this process has last seen them.
 #[derive(Debug, Default)]
 pub(super) struct KnownSets {
@@ -90,7 +100,7 @@ impl Agent {
             _ => return None,
         };
         let reason =
-            format!("Discord closed new shard {} with {}: {cause}", shard.number(), fatal.0);
+            format!("Discord closed new shard {} {}: {cause}", shard.number(), with_code(fatal));
         warn!(reason, "aborting the resharding");
         let set = ShardSet::of_key(self.running.get(&shard)?.key);
         Some(Command::Resharding(ReshardCommand::Close(set, reason)))

@@ -8,6 +8,7 @@ use apolo_consensus::state::{
     GatewayLimits, State,
     claims::{ClaimRequest, ClaimStatus},
 };
+use apolo_shards::agent::is_refused_intent;
 
 /// The intent `GUILDS`. The node's copy of the guilds needs it, even if the bot does not.
 const GUILDS: u64 = 1;
@@ -111,7 +112,7 @@ impl Situation {
             fate: match (resharding.pending(), &resharding.aborted) {
                 (Some((side, it)), _) if it.is_proven => SetFate::Accepted(side.config.intents),
                 (Some(_), _) => SetFate::Connecting,
-                (None, Some(reason)) if reason.contains("with 4014") => SetFate::Refused,
+                (None, Some(reason)) if is_refused_intent(reason) => SetFate::Refused,
                 (None, Some(_)) => SetFate::Aborted,
                 (None, None) => SetFate::Live,
             },
