@@ -212,6 +212,14 @@ async fn an_outage_of_discord_and_a_reset_token_are_one_message_each() {
     machines.nodes.discord.clear_faults();
     is_well(&machines, 0).await;
 
+    machines.nodes.discord.inject(Fault::Handshake { status: 503 }).unwrap();
+    machines.nodes.discord.inject(Fault::Close { code: Some(4000), when: When::Now }).unwrap();
+    tells(&machines, 0, "handshake", &["critical: shards on ", "to connect to Discord: ", "503"])
+        .await;
+    assert!((0..3).any(|nth| machines.nodes.log(nth).contains("keep failing to connect")));
+    machines.nodes.discord.clear_faults();
+    is_well(&machines, 0).await;
+
     machines.nodes.discord.inject(Fault::Close { code: Some(4004), when: When::Now }).unwrap();
     tells(&machines, 0, "token", &["critical: identifies are halted", "4004", "token"]).await;
 }

@@ -70,6 +70,7 @@ pub enum NodeDiagnosis<'a> {
     CopyFailed { why: &'a str, stops_update: bool },
     Release { obstacle: String, has_failed: bool },
 
+    ShardsFail { why: &'a str },
     ResumeRefused { shards: String },
     EventsOmitted { shards: String },
     PayloadSkipped { shards: String },
@@ -382,6 +383,11 @@ impl NodeDiagnosis<'_> {
             Self::Release { obstacle, has_failed } => {
                 (if has_failed { Kind::CopyFailed } else { Kind::NewRelease }, Degraded, obstacle)
             }
+            Self::ShardsFail { why } => (
+                Kind::ShardsFail,
+                Degraded,
+                format!("shards on {node} keep failing to connect to Discord: {why}"),
+            ),
             // A new session brings all guilds, so nothing stays wrong.
             Self::ResumeRefused { shards } => {
                 let text = format!(

@@ -30,6 +30,7 @@ pub enum TroubleKind {
     BotSilent,
     Lost,
     Silent,
+    ShardsFail,
     Shards,
     Consumers,
     // Nothing follows from the other kinds, so their order does not matter.
@@ -138,18 +139,20 @@ impl TroubleKind {
         let (of_absence, of_bot) = (plain.topic(TopicRule::Absence), plain.topic(TopicRule::Bot));
         let of_shards = plain.topic(TopicRule::Shards).step("See `apolo shards`.");
         match self {
-            Member => plain.explains(&[&[Lease, Leader, Consumers], Self::NO_SHARDS]),
+            Member => plain.explains(&[&[Lease, Leader, ShardsFail, Consumers], Self::NO_SHARDS]),
             NoQuorum => plain.explains(&[
-                &[Lease, Leader, Lost, Silent, LinkDown, RestAlone, Format, NoBot],
+                &[Lease, Leader, Lost, Silent, LinkDown, RestAlone, Format, NoBot, ShardsFail],
                 Self::NO_SHARDS,
                 Self::UNSERVED,
             ]),
-            Halt => plain.explains(&[Self::NO_SHARDS, Self::UNSERVED]),
+            Halt => plain.explains(&[&[ShardsFail], Self::NO_SHARDS, Self::UNSERVED]),
             BotCrashes => of_bot
                 .explains(&[&[NoBot, CopyEnded, CopyFailed, DeployFailed], Self::UNSERVED])
                 .step("Fix the code, and run `apolo deploy`.")
                 .with_error(),
-            NoGateway => plain.explains(&[&[NoApi], Self::NO_SHARDS, Self::UNSERVED]).shared(),
+            NoGateway => {
+                plain.explains(&[&[NoApi, ShardsFail], Self::NO_SHARDS, Self::UNSERVED]).shared()
+            }
             DiskFull => plain
                 .explains(&[&[Disk, Store, DiskStalled, GuildsSuspended, HistoryUnsaved]])
                 .shared(),
@@ -171,6 +174,10 @@ impl TroubleKind {
                 "Start it, or repair its network. If it is gone for good, run `apolo remove NODE`.",
             ),
             Silent => of_absence.explains(&[&[LinkDown]]).step("Start it, or repair its network."),
+            ShardsFail => of_shards
+                .explains(&[Self::NO_SHARDS, Self::UNSERVED])
+                .step("See discordstatus.com, and `apolo shards`.")
+                .shared(),
             Shards => of_shards.explains(&[&[ShardsDown]]),
             Consumers => plain.explains(&[&[ShardsUnstarted]]),
             ShardsDown | ShardsUnstarted => of_shards,

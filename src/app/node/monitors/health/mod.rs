@@ -11,6 +11,7 @@ mod crashes;
 mod delays;
 mod losses;
 mod rounds;
+mod shards;
 mod troubles;
 mod wire;
 
@@ -67,6 +68,7 @@ struct KnownHealth {
     doubted: absence::DoubtedClaims,
     crashes: crashes::CrashHistory,
     delays: Delays,
+    failing_shards: shards::FailingShards,
     /// The last signs of the other nodes, and when they were measured.
     heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
     bot_name: Option<String>,
@@ -256,6 +258,7 @@ impl HealthMonitor {
             bot_bypasses_api: self.connections.has_api_bypass(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
+            shard_failure: known.failing_shards.reason.clone(),
             webhook: known.webhook.clone(),
             ..NodeSigns::of_the_disk(&self.pulse)
         }

@@ -220,6 +220,9 @@ impl HealthRounds {
     }
 
     fn observe_nodes(&mut self, state: &State, now: Instant) -> Vec<ObservedNode> {
+        let running = self.monitor.registry.running().into_iter().filter(|(id, _)| !id.is_side());
+        let statuses = running.map(|(id, shard)| (id, shard.status.borrow().clone()));
+        self.monitor.known().failing_shards.observe(statuses, now);
         let mut heard = self.monitor.known().heard.clone();
         heard.insert(self.raft.id(), (now, self.monitor.own_signs(now)));
         let voters = self.raft.members().borrow().voters.clone();

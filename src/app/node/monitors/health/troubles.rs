@@ -108,6 +108,7 @@ impl ObservedNode {
         let found = [
             self.of_its_absence(),
             self.of_its_disk(),
+            signs.shard_failure.as_deref().map(|why| NodeDiagnosis::ShardsFail { why }),
             self.of_its_bot(),
             signs.has_displaced_bot.then_some(NodeDiagnosis::BotDisplaced),
             signs.has_slow_client.then_some(NodeDiagnosis::ClientSlow),

@@ -76,6 +76,9 @@ pub(super) struct NodeSigns {
     /// What its shards have lately not got from Discord.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) losses: Vec<RecentLoss>,
+    /// Why its shards keep failing to connect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard_failure: Option<String>,
     /// Set if it can tell the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) webhook: Option<WebhookSign>,
