@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Notify, watch},
@@ -10,6 +10,7 @@ use tokio::{
 };
 
 use super::GatewayDetail;
+use apolo_base::log::warn;
 use apolo_base::model::whole_millis;
 
 /// The least time between two probes. A probe that has no answer by then counts as missed, but goes on.
@@ -26,6 +27,13 @@ const MISSED_MAX: u32 = 3;
 
 /// The same while a busy shard has no connection.
 const URGENT_MISSED_MAX: u32 = 2;
+
+/// An answer that takes this long is late, as with a dead first name server. The next ones get as long and this much more
+/// before the host is lost, unless that is urgent.
+const LATE_FROM: Duration = Duration::from_secs(2);
+
+/// How long a late answer counts. One over an open connection is fast in between, and proves nothing.
+const LATE_COUNTS_FOR: Duration = Duration::from_mins(10);
 
 /// How long a host may be silent before [`DiscordPath::check`] probes it.
 const QUIET_MAX: Duration = Duration::from_secs(3);
@@ -80,6 +88,8 @@ struct Evidence {
     is_urgent: bool,
     /// When a probe was last missed.
     missed_at: Option<Instant>,
+    /// When the last late answer came, and how long it took.
+    late: Option<(Instant, Duration)>,
 }
 
 impl Evidence {
@@ -108,6 +118,19 @@ impl Evidence {
             ..MISSED_MAX => PROBE_EVERY,
             _ if self.is_outage => PROBE_IN_OUTAGE_EVERY,
             _ => PROBE_LOST_EVERY,
+        }
+    }
+
+    /// How long a late answer has recently taken.
+    fn lateness(&self, now: Instant) -> Option<Duration> {
+        self.late.filter(|(at, _)| now < *at + LATE_COUNTS_FOR).map(|(_, took)| took)
+    }
+
+    /// Counts a miss, unless that would lose a host whose answer may only be late.
+    fn wait_or_miss(&mut self, first_probe: Instant, now: Instant) {
+        let may_come = self.lateness(now).is_some_and(|took| now < first_probe + took + LATE_FROM);
+        if self.missed != MISSED_MAX - 1 || !may_come {
+            self.miss(now);
         }
     }
 
@@ -195,23 +218,36 @@ impl DiscordPath {
         loop {
             self.doubts.notified().await;
             let mut probes = FuturesUnordered::new();
-            let mut last: Option<Instant> = None;
-            loop {
+            let (began, mut last) = (Instant::now(), None::<Instant>);
+            let took = loop {
                 let (now, pause) = (Instant::now(), self.evidence.borrow().pause());
                 if last.is_none_or(|last| now >= last + pause) {
-                    probes.push(probe());
+                    probes.push(probe().map(move |is_answered| is_answered.then(|| now.elapsed())));
                     last = Some(now);
                 }
                 let next = now + PROBE_EVERY;
-                if timeout_at(next, probes.by_ref().any(ready)).await == Ok(true) {
-                    break;
+                if let Ok(Some(took)) =
+                    timeout_at(next, probes.by_ref().filter_map(ready).next()).await
+                {
+                    break took;
                 }
                 sleep_until(next).await;
-                self.evidence.send_modify(|it| it.miss(Instant::now()));
-            }
-            self.evidence.send_modify(|it| it.answer(Instant::now()));
+                self.evidence.send_modify(|it| it.wait_or_miss(began, Instant::now()));
+            };
+            self.note_answer(took);
             sleep(PROBE_EVERY).await;
         }
+    }
+
+    fn note_answer(&self, took: Duration) {
+        let (now, is_late) = (Instant::now(), took >= LATE_FROM);
+        if is_late && self.evidence.borrow().lateness(now).is_none() {
+            warn!(?took, "Discord is reached, but slowly; `apolo doctor` checks the name server");
+        }
+        self.evidence.send_modify(|it| {
+            it.answer(now);
+            it.late = is_late.then_some((now, took)).or(it.late);
+        });
     }
 }
 
@@ -244,6 +280,35 @@ mod tests {
             is_up.set(true);
             assert_eq!([after(5_000).await, after(15_000).await], [Reach::Assumed; 2]);
             assert_eq!(after(1).await, Reach::Confirmed);
+        };
+
+        tokio::select! {
+            never = path.run(probe) => match never {},
+            () = story => {}
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_that_answers_late_is_lost_only_once_and_again_when_it_is_silent() {
+        let (path, is_up) = (DiscordPath::default(), Cell::new(true));
+        let probe = async || {
+            sleep(Duration::from_millis(5_050)).await;
+            is_up.get()
+        };
+        let times_lost = async |seconds: u32| {
+            let mut reaches = Vec::new();
+            for _ in 0..10 * seconds {
+                path.check();
+                sleep(Duration::from_millis(100)).await;
+                reaches.push(path.reach());
+            }
+            reaches.dedup();
+            reaches.into_iter().filter(|it| *it == Reach::Lost).count()
+        };
+        let story = async {
+            assert_eq!(times_lost(1_800).await, 1);
+            is_up.set(false);
+            assert_eq!(times_lost(20).await, 1);
         };
 
         tokio::select! {

@@ -140,6 +140,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         tell(machine::disk(&config).await)?;
         tell(vec![machine::udp_buffers(), machine::descriptors()])?;
         tell(network::ports(&config).await)?;
+        tell(Vec::from_iter(network::name_server(&config).await))?;
         tell(network::names(&config).await)?;
         tell(Vec::from_iter(discord::roots(&config)))?;
         let (application, found) = discord::checks(&config, no_token).await;

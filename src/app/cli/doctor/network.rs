@@ -1,11 +1,19 @@
-//! Checks of the network: the node's ports, and the names of other nodes.
+//! Checks of the network: the node's ports, the name server, and the names of other nodes.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::{
+    net::{SocketAddr, UdpSocket},
+    time::Duration,
+};
+
+use tokio::{net::lookup_host, time::Instant};
 
 use super::{CheckVerdict, Finding, running};
 use crate::app::node;
 use apolo_base::config::{Config, Origin};
 use apolo_ports::http::{self, Port};
+
+/// A working name server answers much sooner. The system waits 5 s for one that does not.
+const LOOKUP_SLOW_FROM: Duration = Duration::from_secs(1);
 
 /// Checks whether the node's ports are free, or used by the node itself.
 pub(super) async fn ports(config: &Config) -> Vec<Finding> {
@@ -46,6 +54,22 @@ async fn tcp(check: &'static str, port: Port, address: SocketAddr) -> Finding {
         Ok(_) => Finding::ok(check, format!("{address} is free")),
         Err(error) => Finding::failure(check, error.to_string(), error.advice()),
     }
+}
+
+/// Warns if looking up Discord's name is slow. The system's own time limit ends the look-up.
+pub(super) async fn name_server(config: &Config) -> Option<Finding> {
+    let (host, began) = (config.discord_api.domain()?, Instant::now());
+    // Behind a proxy it may fail, and without one, the check of the token says so.
+    drop(lookup_host((host, 0)).await.ok()?);
+    let took = Some(began.elapsed()).filter(|it| *it >= LOOKUP_SLOW_FROM)?;
+    Some(Finding::warning(
+        "name server",
+        format!(
+            "looking up {host} takes {:.1} s, which delays each new connection",
+            took.as_secs_f64()
+        ),
+        "the first name server in /etc/resolv.conf probably does not answer: remove or repair it",
+    ))
 }
 
 /// Checks whether the names of other nodes resolve.
