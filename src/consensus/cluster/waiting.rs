@@ -162,6 +162,9 @@ impl Waiting {
     pub fn after(&self, waited: Duration) -> String {
         let advice = match self {
             _ if waited < STUCK_AFTER => return self.to_string(),
+            Self::NoLeader { voters, reached, .. } if *reached <= voters / 2 => {
+                return format!("{self}. If they are gone for good, see `apolo recover --help`");
+            }
             Self::BeingFormed { .. } => {
                 "; if that node is gone for good, delete the data directories of all nodes that have agreed"
             }
@@ -336,6 +339,10 @@ mod tests {
         let said = one.to_string();
         assert!(said.contains("not connected: b (timed out), c (timed out). Start them"), "{said}");
         assert!(!said.contains("recover"), "{said}");
+        assert!(
+            one.after(STUCK_AFTER).contains("recover")
+                && !two.after(STUCK_AFTER).contains("recover")
+        );
         assert!(two.to_string().starts_with("no leader answers yet"), "{two}");
     }
 

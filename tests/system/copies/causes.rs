@@ -154,6 +154,9 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
 
     machines.suffer(&[(0, Trouble::PowerOff(next))]).await;
     tells(&machines, last, "quorum", &["critical: no quorum: ", &name(at), &name(next)]).await;
+    for line in ["apolo status".to_owned(), format!("apolo remove {}", name(at))] {
+        assert!(said(&machines.run(last, &line)).contains("`apolo recover"), "{line}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -138,6 +138,10 @@ async fn remove(
             ),
         }),
         Err(AdminError::Refused(refusal)) => Err(format!("{name} can't be removed: {refusal}")),
+        Err(_) if !raft.reaches_quorum() => Err(format!(
+            "{name} can't be removed without a quorum: start the missing nodes; if they are gone for good, see \
+             `apolo recover --help`"
+        )),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -140,11 +140,13 @@ impl TroubleKind {
         let of_shards = plain.topic(TopicRule::Shards).step("See `apolo shards`.");
         match self {
             Member => plain.explains(&[&[Lease, Leader, ShardsFail, Consumers], Self::NO_SHARDS]),
-            NoQuorum => plain.explains(&[
-                &[Lease, Leader, Lost, Silent, LinkDown, RestAlone, Format, NoBot, ShardsFail],
-                Self::NO_SHARDS,
-                Self::UNSERVED,
-            ]),
+            NoQuorum => plain
+                .explains(&[
+                    &[Lease, Leader, Lost, Silent, LinkDown, RestAlone, Format, NoBot, ShardsFail],
+                    Self::NO_SHARDS,
+                    Self::UNSERVED,
+                ])
+                .step("If they are gone for good, see `apolo recover --help`."),
             Halt => plain.explains(&[&[ShardsFail], Self::NO_SHARDS, Self::UNSERVED]),
             BotCrashes => of_bot
                 .explains(&[&[NoBot, CopyEnded, CopyFailed, DeployFailed], Self::UNSERVED])
