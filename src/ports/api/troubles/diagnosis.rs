@@ -19,6 +19,7 @@ pub enum Diagnosis<'a> {
     CopiedData { twin: SocketAddr },
     FewNodes { members: usize, expected: usize },
     FewVoters { learner: &'a str },
+    SameName { name: &'a str, nodes: usize },
     Format { written: Format, newest: Format, advice: String },
     Log { dropped_lines: u64 },
 
@@ -129,6 +130,13 @@ impl Diagnosis<'_> {
                      up, which usually takes seconds"
                 );
                 (Kind::FewVoters, Degraded, text)
+            }
+            Self::SameName { name, nodes } => {
+                let text = format!(
+                    "{nodes} nodes are called {name}, so no message can say which one it means: restart each with a \
+                     --name of its own"
+                );
+                (Kind::SameName, Healthy, text)
             }
             Self::Format { written, newest, advice } => {
                 let text = format!(

@@ -72,6 +72,7 @@ pub enum TroubleKind {
     RestBypassed,
     RestInvalid,
     ResumeRefused,
+    SameName,
     ShardsDown,
     ShardsUnstarted,
     Starved,
@@ -196,8 +197,8 @@ impl TroubleKind {
             | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters | Flapping | Format
             | GuildsSuspended | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log
             | NewRelease | NewSessions | Note | OpenPort | Paused | PayloadSkipped | RestAlone
-            | RestBanned | RestInvalid | ResumeRefused | Starved | Store | WebhookFails
-            | Unknown => plain,
+            | RestBanned | RestInvalid | ResumeRefused | SameName | Starved | Store
+            | WebhookFails | Unknown => plain,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Finds out what is wrong with the nodes, the cluster and the bot. Pure.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use super::wire::NodeSigns;
 use apolo_ports::api::{Diagnosis, NodeDiagnosis, Trouble};
@@ -66,7 +66,9 @@ impl ObservedCluster {
         let fall = self.fall.as_deref().map(|sentence| Diagnosis::Commands { sentence });
         let (bot, fall) =
             if self.is_stopped { (Some(Diagnosis::BotStopped), None) } else { (bot, fall) };
-        let whole = [self.of_the_voters(), self.of_the_members(), bot, fall].into_iter().flatten();
+        let whole = [self.of_the_voters(), self.of_the_members(), self.of_the_names(), bot, fall]
+            .into_iter()
+            .flatten();
         let of_nodes = self.nodes.iter().flat_map(ObservedNode::troubles);
         whole.map(Diagnosis::trouble).chain(of_nodes).collect()
     }
@@ -83,6 +85,17 @@ impl ObservedCluster {
         let learner = &self.nodes.iter().find(|it| !it.is_voter && !it.is_lost)?.name;
         (self.voters < self.wanted_voters.min(VOTERS_SAFE))
             .then_some(Diagnosis::FewVoters { learner })
+    }
+
+    /// A lost node does not count, because a new one with its name may be about to replace it.
+    fn of_the_names(&self) -> Option<Diagnosis<'_>> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        self.nodes
+            .iter()
+            .filter(|it| !it.is_lost)
+            .for_each(|it| *counts.entry(&it.name).or_default() += 1);
+        let (name, nodes) = counts.into_iter().find(|(_, nodes)| *nodes > 1)?;
+        Some(Diagnosis::SameName { name, nodes })
     }
 
     fn of_the_voters(&self) -> Option<Diagnosis<'_>> {
@@ -224,6 +237,16 @@ mod tests {
         assert_eq!(kinds(&cluster), ["fewNodes -"]);
         cluster.twin = Some(SocketAddr::from(([10, 0, 0, 2], 7400)));
         assert_eq!(kinds(&cluster), ["copiedData -"]);
+    }
+
+    #[test]
+    fn nodes_with_one_name_are_told_to_set_another() {
+        let mut cluster = cluster();
+
+        cluster.nodes[2].name = "a".to_owned();
+
+        let [only] = &cluster.troubles()[..] else { panic!("one trouble") };
+        assert!(only.text.starts_with("2 nodes are called a,") && only.text.contains("--name"));
     }
 
     #[test]
