@@ -21,7 +21,7 @@ use super::{
     shell_status,
     tree::ProcessTree,
 };
-use crate::app::node::OwnBotLink;
+use crate::app::node::{OwnBotLink, has_exited_with};
 use apolo_base::log::{debug, info, warn};
 
 /// The processes of one copy. They are fields, so that a stop finds them at any step of a deploy.
@@ -219,7 +219,11 @@ impl Supervision {
     fn count_crash(&mut self, status: String, life: Option<&ProcessLife>) {
         self.ends.count(life);
         self.has_run = true;
-        warn!(%status, wait = ?self.ends.pause(), "the bot has crashed, and will be started again");
+        if has_exited_with(&status, 0) {
+            info!(%status, wait = ?self.ends.pause(), "the bot has ended, and starts again");
+        } else {
+            warn!(%status, wait = ?self.ends.pause(), "the bot has crashed, and will be started again");
+        }
         metrics::counter!("apolo_bot_crashes_total").increment(1);
         self.state.send_replace(BotState::Crashed { status, in_a_row: self.ends.own });
     }

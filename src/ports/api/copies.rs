@@ -60,6 +60,8 @@ pub struct CrashLoop {
     pub crashes: u32,
     /// The time since the first of them, in seconds.
     pub seconds: u64,
+    /// Whether the bot's command was not found.
+    pub lacks_command: bool,
 }
 
 /// A copy of the bot.

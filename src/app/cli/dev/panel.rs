@@ -148,7 +148,9 @@ impl Panel {
         match state {
             Some(BotState::Ready { .. }) => self.is_ready = true,
             Some(BotState::Crashed { status, .. }) => {
-                let crash = format!("the bot has crashed ({status})");
+                let verb =
+                    if crate::app::node::has_exited_with(&status, 0) { "ended" } else { "crashed" };
+                let crash = format!("the bot has {verb} ({status})");
                 self.crashed(&crash);
                 self.last_crash = Some(crash);
             }

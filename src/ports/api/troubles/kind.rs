@@ -7,6 +7,9 @@ use serde::{
     de::{IntoDeserializer as _, value},
 };
 
+/// The step of `BotCrashes` if the bot's command was not found.
+pub(super) const STEP_WITHOUT_COMMAND: &str = "Its command is not found. After an upgrade, as with nvm, the node still has its old PATH, and needs a restart.";
+
 /// The kind of a trouble. In camel case, it is the name in JSON, in the log and in a metric's label.
 ///
 /// The most urgent kinds come first, and each stands before the kinds that follow from it.

@@ -11,7 +11,7 @@ mod kind;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GatewayView, PathProblem, RestView, StatusView};
+use super::{CrashLoop, GatewayView, PathProblem, RestView, StatusView};
 use apolo_base::model::HealthStatus;
 
 pub use diagnosis::{Diagnosis, NodeDiagnosis};
@@ -68,7 +68,10 @@ impl Trouble {
 
     /// What to do, unless the text says so.
     #[must_use]
-    pub fn step(&self) -> Option<String> {
+    pub fn step(&self, crashes: Option<&CrashLoop>) -> Option<String> {
+        if self.kind() == TroubleKind::BotCrashes && crashes.is_some_and(|it| it.lacks_command) {
+            return Some(kind::STEP_WITHOUT_COMMAND.to_owned());
+        }
         let step = self.kind().rules().step?;
         Some(step.replace("NODE", self.node.as_deref().unwrap_or_default()))
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    process::ExitStatus,
     sync::Arc,
     time::Duration,
 };
@@ -10,9 +9,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::app::node::has_exited_with;
 use apolo_base::model::LogIndex;
 use apolo_consensus::state::State;
-use apolo_consensus::state::copies::{Copies, CopyReport, StartReason};
+use apolo_consensus::state::copies::{Copies, StartReason};
 use apolo_ports::api::CrashLoop;
 
 /// So many crashes in a row are no accident. A copy moves after as many.
@@ -20,6 +20,9 @@ const STREAK_MIN: u32 = 3;
 
 /// A streak ends after this time without a crash. It is twice the longest pause before a restart.
 const STREAK_GAP_MAX: Duration = Duration::from_secs(60);
+
+/// The exit status of shells, and of apolo, for a command that does not exist.
+const NOT_FOUND: u8 = 127;
 
 #[derive(Debug, Default)]
 pub(super) struct CrashHistory {
@@ -45,6 +48,8 @@ struct CrashStreak {
     first: Instant,
     last: Instant,
     nodes: BTreeSet<String>,
+    /// Whether the command was not found at the last of them.
+    lacks_command: bool,
 }
 
 impl CrashHistory {
@@ -61,15 +66,24 @@ impl CrashHistory {
                 *self.restarts.counts.entry(shard).or_default() += restarts;
                 self.restarts.until = self.applied;
             }
-            if !is_first && !has_ended_well(&copy.report) {
+            let has_status =
+                |status| copy.report.last_end.iter().any(|it| has_exited_with(it, status));
+            if !is_first && !has_status(0) {
                 self.witnessed += ends;
             }
             // A node that has just started also sees ends after which the bot has worked.
             let crashes = ends.min(copy.report.ends_since_ready);
             if crashes > 0 {
-                let new = CrashStreak { count: 0, first: now, last: now, nodes: BTreeSet::new() };
+                let new = CrashStreak {
+                    count: 0,
+                    first: now,
+                    last: now,
+                    nodes: BTreeSet::new(),
+                    lacks_command: false,
+                };
                 let streak = self.streaks.entry(shard).or_insert(new);
                 (streak.count, streak.last) = (streak.count + crashes, now);
+                streak.lacks_command = has_status(NOT_FOUND);
                 streak.nodes.extend(state.nodes().get(&copy.node).map(|it| it.name.clone()));
             }
         }
@@ -102,19 +116,15 @@ impl CrashHistory {
             nodes: nodes.into_iter().cloned().collect(),
             crashes: streaks.iter().map(|it| it.count).sum(),
             seconds,
+            lacks_command: streaks.iter().all(|it| it.lacks_command),
         })
     }
-}
-
-/// Whether the last process has exited with status 0. The replicated state has that only in the words of `ExitStatus`.
-fn has_ended_well(report: &CopyReport) -> bool {
-    report.last_end == Some(ExitStatus::default().to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_consensus::state::copies::{CopyCommand, fixtures::Hosts};
+    use apolo_consensus::state::copies::{CopyCommand, CopyReport, fixtures::Hosts};
     use apolo_ports::api::Diagnosis;
 
     /// Two crashes on each of two nodes, a second apart.
@@ -144,6 +154,21 @@ mod tests {
         history.observe(&hosts.0, now);
 
         assert_eq!((history.crash_loop(now), history.restarts.counts[&0]), (None, 4));
+    }
+
+    #[test]
+    fn a_command_that_is_not_found_needs_a_restart_and_no_fix_of_the_code() {
+        let (mut hosts, mut history, now) =
+            (Hosts::new(0, false), CrashHistory::default(), Instant::now());
+        let (id, last_end) = (hosts.start_on(1)[0], Some("exit status: 127".to_owned()));
+        let report = CopyReport { restarts: 3, ends_since_ready: 3, last_end, is_ready: false };
+        hosts.change(CopyCommand::Report(id, report));
+
+        history.observe(&hosts.0, now);
+
+        let crashes = history.crash_loop(now).unwrap();
+        let step = Diagnosis::BotCrashes(&crashes).trouble().step(Some(&crashes)).unwrap();
+        assert!(step.contains("old PATH") && !step.contains("Fix the code"), "{step}");
     }
 
     #[test]

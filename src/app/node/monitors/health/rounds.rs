@@ -144,7 +144,7 @@ impl HealthRounds {
             let is_unserved = lacks_shards || self.botless_since.is_some();
             lasting(&mut self.monitor.known().unserved_since, is_unserved, now);
             // 3. Tell.
-            self.log(&troubles, now);
+            self.log(&troubles, crash_loop.as_ref(), now);
             self.show(commands, crash_loop, troubles);
             sleep_until(ends).await;
         }
@@ -244,7 +244,7 @@ impl HealthRounds {
     }
 
     /// Logs the causes among the troubles of this node and of the whole. Other nodes log their own, and the leader logs losses.
-    fn log(&mut self, troubles: &[Trouble], now: Instant) {
+    fn log(&mut self, troubles: &[Trouble], crashes: Option<&CrashLoop>, now: Instant) {
         let own = self.state().nodes().get(&self.raft.id()).map(|node| node.name.clone());
         for trouble @ Trouble { kind, node, text, .. } in troubles {
             let is_own = node.is_none() || *node == own && trouble.kind() != TroubleKind::Lost;
@@ -253,7 +253,7 @@ impl HealthRounds {
                 *seen = now;
             } else if is_own && !trouble.follows_from(troubles, &[]) {
                 self.logged.insert(key, now);
-                warn!(kind, step = trouble.step(), "{text}");
+                warn!(kind, step = trouble.step(crashes), "{text}");
             }
         }
         self.logged.retain(|(kind, _), seen| {
