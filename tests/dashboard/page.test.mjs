@@ -309,12 +309,13 @@ test('the first tile has the commands, and a bot without any process is critical
 
   const text = 'the bot has no process at all';
   mock.view.commands = { received: 3_000, inTime: 2_999, fallen: false, apolo: { medianMs: 2, p95Ms: 40 }, bot: null };
+  await settled('#commands', '99.9 %');
   mock.cause('critical', text);
   mock.happen('botMissing', { text });
 
   await settled('#verdict-title', 'Critical');
   await settled('#events', text);
-  assert.equal(await textOf('#commands'), '99.9 %');
+  assert.doesNotMatch(await textOf('#commands'), /%/);
   assert.match(await textOf('[data-part="apolo"]'), /2\sms40\sms/);
   assert.deepEqual([await textOf('#reasons'), await textOf('#notes')], ['The bot has no process at all.', '']);
   assert.deepEqual(complaints, []);

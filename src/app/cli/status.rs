@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use apolo_base::model::{HealthStatus, UnixMillis, escaped, escaped_lines};
 use apolo_ports::api::{
-    Cause, CommandsView, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, bot_readiness,
-    causes, overall_verdict, readiness,
+    Cause, NodeRow, RaftRole, Readiness, StatusView, TroubleKind, bot_readiness, causes,
+    overall_verdict, readiness,
 };
 
 use super::{
@@ -159,9 +159,7 @@ fn summarise(view: &StatusView, columns: usize) -> String {
         text.push('\n');
         text.extend(totals(view));
     }
-    text.extend(
-        view.commands.map(|it| commands(Some(it)).lines().take(1).collect::<String>() + "\n"),
-    );
+    text.extend(view.commands.map(|_| commands(view).lines().take(1).collect::<String>() + "\n"));
     if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
@@ -207,7 +205,7 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
     text.push_str(&problems(&readiness, &causes(view), verbose));
     text.extend(gateway.and_then(|it| it.copies.as_ref()).map(|it| bot_shards::copies(it, false)));
     if view.health.is_some() {
-        text.push_str(&commands(view.commands));
+        text.push_str(&commands(view));
     }
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
@@ -284,13 +282,18 @@ fn totals(view: &StatusView) -> Option<String> {
 }
 
 /// The share of the commands that were answered in time, and where their time went.
-fn commands(commands: Option<CommandsView>) -> String {
-    let Some(commands) = commands else {
+fn commands(view: &StatusView) -> String {
+    let Some(commands) = view.commands else {
         return "commands: unknown, because no answer has passed through apolo yet\n".to_owned();
     };
     let Some(share) = commands.share() else {
         return "commands: none in the last minute\n".to_owned();
     };
+    // The last minute's commands may all be from before the trouble.
+    if !commands.fallen && overall_verdict(view) == HealthStatus::Critical {
+        return "commands: not shown, because the last minute says little about the present\n"
+            .to_owned();
+    }
     let (in_time, received) =
         (thousands(commands.in_time.into()), thousands(commands.received.into()));
     let mut text = format!(
@@ -432,6 +435,19 @@ mod tests {
         let text = describe(&view, false, UnixMillis(0));
         assert!(readiness(&view).ready);
         assert!(text.contains("\ncritical: ") && !text.contains("\nready"), "{text}");
+    }
+
+    #[test]
+    fn no_good_share_of_commands_stands_beside_critical() {
+        let all = apolo_ports::api::CommandsView { received: 9, in_time: 9, ..Default::default() };
+        let mut view = StatusView { commands: Some(all), ..apolo_ports::api::sample_view(2) };
+        let forms =
+            |view: &StatusView| [summarise(view, 100), describe(view, false, UnixMillis(0))];
+        assert!(forms(&view).iter().all(|it| it.contains("100 %")));
+
+        view.health.as_mut().unwrap().status = HealthStatus::Critical;
+
+        assert!(!forms(&view).concat().contains('%'));
     }
 
     #[test]

@@ -4,9 +4,9 @@ import { NONE, milliseconds, number, write } from './words.js';
 
 const at = (id) => document.getElementById(id);
 
-export function renderCommands({ commands, gateway }) {
+export function renderCommands({ causes, commands, gateway }) {
   renderHeld(gateway?.held);
-  const [figure, under] = share(commands);
+  const [figure, under] = share(commands, causes?.[0]?.level === 'critical');
   write(at('commands'), figure);
   write(at('commands-under'), under);
   at('commands').classList.toggle('bad', Boolean(commands?.fallen));
@@ -26,10 +26,12 @@ function renderHeld(held) {
   write(at('held-under'), outcomes.map((it) => `${number(held[it])} ${it}`).join(', ') || 'none has been held yet');
 }
 
-function share(commands) {
+function share(commands, isCritical) {
   if (!commands) return ['unknown', 'no answer has passed through apolo yet'];
   const { inTime, received } = commands;
   if (!received) return [NONE, 'none in the last minute'];
+  // The last minute's commands may all be from before the trouble.
+  if (isCritical && !commands.fallen) return [NONE, 'the last minute says little about the present'];
   // Rounded down, so that 100 % means all.
   return [`${Math.floor((1_000 * inTime) / received) / 10} %`, `${number(inTime)} of ${number(received)} counted in the last minute`];
 }
