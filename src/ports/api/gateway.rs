@@ -48,6 +48,20 @@ pub struct GatewayView {
     /// The commands that came while the bot was away. `None` without `--hold-commands`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<HeldView>,
+    /// The last event that was dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_drop: Option<LastDrop>,
+}
+
+/// When and why an event was dropped.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct LastDrop {
+    /// How long ago, in milliseconds.
+    pub ago_ms: u64,
+    /// The reason in words.
+    pub reason: String,
 }
 
 /// The events that wait for the bot. In a survey, this is the sum over the nodes that have answered. Otherwise it is

@@ -39,7 +39,8 @@ pub use commands::{CommandTimes, CommandsView};
 pub use copies::{CopiesView, CopyRow, CopyStatus, CrashLoop};
 pub(crate) use copies::{copy_readiness, update_readiness};
 pub use gateway::{
-    BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
+    BacklogView, BotShardRow, BotShardStatus, GatewayView, LastDrop, ProcessView, WaitReason,
+    WaitingProcess,
 };
 pub use held::HeldView;
 pub use jobs::{

@@ -10,6 +10,9 @@ use super::{
 /// If a consumer has had an event for this long, it has forgotten the event, or its handler hangs.
 pub(super) const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(60);
 
+/// How long the status shows dropped events. The owner may look only the next morning.
+const DROP_SHOWN_FOR: Duration = Duration::from_hours(24);
+
 /// All warnings about the node.
 pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
     let over = view.target.iter().flat_map(|target| {
@@ -70,12 +73,7 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
     let is_bypassed = !gateway.bypassed_by.is_empty();
     let behind = named(&|row| row.status.is_connected() && row.backlog.is_behind());
     let loading = named(&|row| gateway.loads_late(row));
-    let dropped = named(&|row| row.backlog.dropped > 0).map(|list| {
-        format!(
-            "{} events of {list} were dropped since the nodes started; their logs say why",
-            gateway.backlog.dropped
-        )
-    });
+    let dropped = named(&|row| row.backlog.dropped > 0).and_then(|list| dropped(gateway, &list));
     // Once the bot is complete, an earlier refusal is of no more interest.
     let is_lacking = gateway.total.is_none() || gateway.unconnected() > 0;
     let refusal = gateway.refusal.clone().filter(|_| is_lacking);
@@ -93,6 +91,33 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
         dropped.map(Diagnosis::Note),
     ];
     found.into_iter().flatten().map(Diagnosis::trouble).chain(copies).collect()
+}
+
+/// The events that these bot shards have missed. An older node does not say when and why.
+fn dropped(gateway: &GatewayView, bot_shards: &str) -> Option<String> {
+    let events = gateway.backlog.dropped;
+    let Some(last) = &gateway.last_drop else {
+        return Some(format!(
+            "{events} events of {bot_shards} were dropped since the nodes started; their logs say why"
+        ));
+    };
+    let ago = roughly(Some(Duration::from_millis(last.ago_ms)).filter(|it| *it < DROP_SHOWN_FOR)?);
+    let what = match events {
+        1 => format!("an event of {bot_shards} was dropped"),
+        _ => format!(
+            "{events} events of {bot_shards} were dropped since the nodes started, the last one"
+        ),
+    };
+    Some(format!("{what} {ago} ago, because {}", last.reason))
+}
+
+/// A time in its largest fitting unit.
+pub(super) fn roughly(span: Duration) -> String {
+    match span.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} minutes", seconds / 60),
+        seconds => format!("{} hours", seconds / 3_600),
+    }
 }
 
 /// Some members prevent the cluster from writing the newest data format.
@@ -148,7 +173,7 @@ fn without_guilds(view: &StatusView) -> Option<String> {
 mod tests {
     use super::*;
     use crate::api::{
-        BotShardStatus, NodeSaid, RaftRole, ShardRow, sample_gateway, sample_view as view,
+        BotShardStatus, LastDrop, NodeSaid, RaftRole, ShardRow, sample_gateway, sample_view as view,
     };
     use apolo_base::model::{Format, ShardId};
 
@@ -170,6 +195,23 @@ mod tests {
             notes.iter().zip(expected).all(|(note, text)| note.text.contains(text)),
             "{notes:?}"
         );
+    }
+
+    #[test]
+    fn a_dropped_event_is_noted_with_its_time_and_reason_for_a_day() {
+        let mut gateway = sample_gateway(1);
+        (gateway.backlog.dropped, gateway.bot_shards[0].backlog.dropped) = (1, 1);
+        let after = |hours: u64| {
+            let last_drop =
+                Some(LastDrop { ago_ms: hours * 3_600_000, reason: "it hung".to_owned() });
+            of_the_gateway(&GatewayView { last_drop, ..gateway.clone() }).pop().map(|it| it.text)
+        };
+
+        assert_eq!(
+            after(23).unwrap(),
+            "an event of bot shard 0 was dropped 23 hours ago, because it hung"
+        );
+        assert_eq!(after(24), None);
     }
 
     #[test]

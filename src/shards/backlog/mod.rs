@@ -126,6 +126,7 @@ struct DroppedEvents {
     sums: BTreeMap<BotShard, u64>,
     unlogged: BTreeMap<&'static str, u64>,
     logged: Option<Instant>,
+    last: Option<(DropReason, Instant)>,
     /// The ids of interactions that count from this time on, unless they are answered.
     maybe_answered: VecDeque<(Instant, BotShard, DropReason, u64)>,
 }
@@ -346,6 +347,14 @@ impl Backlogs {
         }
         *dropped.sums.entry(bot_shard).or_default() += events;
         *dropped.unlogged.entry(reason.as_str()).or_default() += events;
+        if events > 0 {
+            dropped.last = Some((reason, Instant::now()));
+        }
+    }
+
+    /// Why and when this node has last dropped an event.
+    pub fn last_drop(&self) -> Option<(DropReason, Instant)> {
+        self.dropped().last
     }
 
     /// The same for the interaction with this id, unless an earlier process turns out to have answered it.

@@ -14,8 +14,8 @@ use apolo_consensus::state::claims::{
     BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter,
 };
 use apolo_ports::api::{
-    BacklogView, BotShardRow, BotShardStatus, GatewayView, HeldView, ProcessView, WaitReason,
-    WaitingProcess,
+    BacklogView, BotShardRow, BotShardStatus, GatewayView, HeldView, LastDrop, ProcessView,
+    WaitReason, WaitingProcess,
 };
 use apolo_ports::proxy::{LastRefusal, SupervisedConnections};
 use apolo_shards::backlog::Backlogs;
@@ -46,6 +46,8 @@ pub(super) struct NodeBacklogs {
     /// returns first gets its claims back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) closed: BTreeSet<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_drop: Option<LastDrop>,
 }
 
 impl OwnGateway {
@@ -110,7 +112,17 @@ impl OwnGateway {
             failed: held.total(HoldOutcome::Failed),
         });
         let closed = self.connections.closed(total);
-        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect(), held, closed }
+        let last_drop = backlogs.last_drop().map(|(reason, at)| LastDrop {
+            ago_ms: whole_millis(at.elapsed()),
+            reason: reason.in_words().to_owned(),
+        });
+        NodeBacklogs {
+            is_serving: backlogs.is_serving(),
+            parts: parts.collect(),
+            held,
+            closed,
+            last_drop,
+        }
     }
 }
 
@@ -121,6 +133,7 @@ impl NodeBacklogs {
             view.bypassed_by.push(name.to_owned());
             view.bypassed_by.sort_unstable();
         }
+        view.last_drop = view.last_drop.take().into_iter().chain(self.last_drop.clone()).min();
         if let Some(held) = self.held {
             view.held.get_or_insert_default().include(held);
         }

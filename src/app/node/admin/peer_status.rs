@@ -433,8 +433,12 @@ mod tests {
         };
         let parts = (0..apolo_base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
         let closed = (0..apolo_base::model::BOT_SHARDS_MAX).collect();
-        let answer =
-            StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts, held: None, closed });
+        let answer = StatusAnswer::Backlogs(NodeBacklogs {
+            is_serving: true,
+            parts,
+            closed,
+            ..NodeBacklogs::default()
+        });
 
         let bytes = serde_json::to_vec(&answer).unwrap();
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use url::{Position, Url};
 
 use super::rules::is_alone;
-use crate::api::{Cause, StatusView, TroubleKind, logs::ERROR_CHARS_MAX};
+use crate::api::{Cause, StatusView, TroubleKind, logs::ERROR_CHARS_MAX, notes::roughly};
 use apolo_base::model::{HealthStatus, escaped};
 
 /// More causes do not fit on a phone's screen.
@@ -107,14 +107,6 @@ fn line_of(cause: &Cause) -> String {
     let step = cause.step.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
     let text = shortened(&escaped(cause.text.trim_end_matches('.')), CAUSE_CHARS_MAX);
     format!("{word}: {text}.{step}\n")
-}
-
-fn roughly(span: Duration) -> String {
-    match span.as_secs() {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} minutes", seconds / 60),
-        seconds => format!("{} hours", seconds / 3_600),
-    }
 }
 
 fn shortened(text: &str, chars_max: usize) -> String {

@@ -126,6 +126,21 @@ impl DropReason {
             Self::NoGuild => "no_guild",
         }
     }
+
+    /// The reason for the status. It reads after "because".
+    pub const fn in_words(self) -> &'static str {
+        match self {
+            Self::Size => "the backlog was full (--backlog-size)",
+            Self::Age => "the bot was away for too long (--backlog-time)",
+            Self::Moved => "its shard moved or restarted before the bot had handled it",
+            Self::Superseded => "Discord had sent its guild anew",
+            Self::Hang => "the bot hung after it had got it",
+            Self::Crashes => "the bot had crashed on it three times",
+            Self::Interaction => "it was a command that could no longer be answered",
+            Self::Repeat => "a lost process may have read it (--repeats off)",
+            Self::NoGuild => "the bot lacked its guild",
+        }
+    }
 }
 
 impl EventQueue {
