@@ -47,7 +47,7 @@ pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
 pub(crate) use logins::{DiscordLogins, LoginCount};
 pub(crate) use monitors::notify::send_test;
-pub(crate) use own_bot::{OwnBotLink, has_exited_with};
+pub(crate) use own_bot::{KILLED_IN_DEPLOY, OwnBotLink, has_exited_with};
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[doc(hidden)]
 pub use start::cluster_config::ClusterConfigError as FactsError;

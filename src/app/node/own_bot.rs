@@ -25,6 +25,9 @@ use apolo_ports::proxy::{EndingSessions, SupervisedConnections};
 use apolo_services::jobs::Jobs;
 use apolo_shards::agent::{JOBS_WITHIN, ShardRegistry};
 
+/// The warning for the log and the status.
+pub(crate) const KILLED_IN_DEPLOY: &str = "the old process was killed beside the new one, probably for lack of memory: `--deploy stop-first` runs only one at a time";
+
 /// The parts of a node for a bot that runs beside it.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnBotLink {

@@ -10,6 +10,7 @@ use tokio::{
 use super::{
     BotState, ProcessReport, Signal, Supervisor,
     handle::DeployRequest,
+    kills::warn_of_kill,
     life::EndsInARow,
     overlap::{Conflict, Overlap, REPORTS_EVERY, Reports, new_code_error},
     process::{FINISHES_FOR, ProcessEnd, StartedProcess},
@@ -111,6 +112,7 @@ impl Supervision {
         info!("deploying a new process of the bot");
         self.has_run = true;
         self.supervisor.node.iter().for_each(|it| it.connections.note_deploy(Instant::now()));
+        self.supervisor.note_kill(false);
         self.allow_takeovers().await;
         let old_reports = Reports::of(self.running.as_ref());
         let old = self.running.as_ref().map(|it| it.tree.process.id());
@@ -189,6 +191,7 @@ impl Supervision {
         let tried = tokio::select! {
             tried = try_process(new, later, |it| it.is_ready() || it.is_spare()) => tried,
             () = overlap.until_obstacle() => Ok(()),
+            never = warn_of_kill(self.running.as_mut(), &self.supervisor) => match never {},
         };
         new.life.rule = self.supervisor.rules.hangs;
         let (has_passed, has_logged_in) = (new.has_passed, new.life.has_logged_in);

@@ -17,6 +17,7 @@ mod copies;
 mod copy_trial;
 mod deploy;
 mod handle;
+mod kills;
 mod launcher;
 mod life;
 mod meter;

@@ -226,3 +226,19 @@ async fn an_outage_of_discord_and_a_reset_token_are_one_message_each() {
     machines.nodes.discord.inject(Fault::Close { code: Some(4004), when: When::Now }).unwrap();
     tells(&machines, 0, "token", &["critical: identifies are halted", "4004", "token"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_warns_if_its_old_process_is_killed() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    machines.start(0, "apolo run -- node answers.mjs");
+    machines.places(0).await;
+    let (old, mut deploy) = (machines.bots(0).remove(0), machines.typed(0, "apolo deploy"));
+    let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());
+    until("the new process", async || machines.bots(0).len() == 2).await;
+
+    assert!(Command::new("kill").args(["-KILL", &old]).status().unwrap().success());
+
+    let told = said(&deploy.await.unwrap());
+    assert!(told.contains("deployed") && told.contains("`--deploy stop-first`"), "{told}");
+    assert!(!machines.succeed(0, "apolo deploy").contains("was killed"));
+}

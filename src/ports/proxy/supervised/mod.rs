@@ -52,6 +52,8 @@ pub struct SupervisedConnections {
     /// Until when a process that has not connected yet waits to repeat a request.
     retries_at: Arc<Mutex<Option<Instant>>>,
     waiting: Arc<waiting::WaitingRisks>,
+    /// Whether the old process was killed beside the new one, in the last deploy.
+    pub killed_in_deploy: Arc<AtomicBool>,
 }
 
 type MeasuredCopy = (Option<BotShard>, watch::Receiver<Option<CopyUsage>>);

@@ -17,7 +17,7 @@ mod wire;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -26,7 +26,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::groups::OwnGroups;
-use crate::app::node::start::member::ClusterMember;
+use crate::app::node::{KILLED_IN_DEPLOY, start::member::ClusterMember};
 use apolo_base::model::{NodeId, Unpoisoned as _, whole_millis};
 use apolo_consensus::placement::HostNews;
 use apolo_consensus::raft::Beat;
@@ -128,6 +128,14 @@ impl HealthMonitor {
             row.bot_restarts = count.map_or(row.restarts, |it| row.restarts.max(*it));
         }
         let fresh = known.heard.iter().filter(|(_, (at, _))| at.elapsed() < SILENT_FROM);
+        let killed = fresh.clone().filter(|(_, (_, it))| it.killed_in_deploy).map(|(id, _)| id);
+        let killed =
+            killed.chain(self.connections.killed_in_deploy.load(Relaxed).then_some(&self.me));
+        for node in killed.filter_map(|id| state.nodes().get(id)) {
+            copies
+                .warnings
+                .push(format!("in the last deploy on {}, {KILLED_IN_DEPLOY}", node.name));
+        }
         for (id, usages) in fresh.map(|(id, (_, it))| (id, &it.copies)).chain([(&self.me, &own)]) {
             let name = state.nodes().get(id).map(|it| &it.name);
             for row in copies.rows.iter_mut().filter(|it| Some(&it.node) == name) {
@@ -258,6 +266,7 @@ impl HealthMonitor {
             bot_bypasses_api: self.connections.has_api_bypass(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.connections.usages(),
+            killed_in_deploy: self.connections.killed_in_deploy.load(Relaxed),
             shard_failure: known.failing_shards.reason.clone(),
             webhook: known.webhook.clone(),
             ..NodeSigns::of_the_disk(&self.pulse)

@@ -76,6 +76,9 @@ pub(super) struct NodeSigns {
     /// What its shards have lately not got from Discord.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) losses: Vec<RecentLoss>,
+    /// Whether the old process was killed beside the new one, in its last deploy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) killed_in_deploy: bool,
     /// Why its shards keep failing to connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shard_failure: Option<String>,
