@@ -32,6 +32,11 @@ pub trait Launcher: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Whether the bot has connected with a library that the scripts don't know. It may block.
+    fn has_unknown_library(&self) -> bool {
+        false
+    }
+
     /// The TCP ports on which they listen, or without an id, any process. It may block.
     fn listening_ports(&self, _id: Option<u32>) -> Vec<u16> {
         Vec::new()

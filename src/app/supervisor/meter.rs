@@ -27,6 +27,9 @@ const ABOVE_FOR: Duration = Duration::from_secs(10);
 /// The pause after a renewal that has failed, for example because the code on the disk is broken.
 const RETRY_AFTER: Duration = Duration::from_mins(10);
 
+/// Reads after "the bot".
+const UNKNOWN_LIBRARY: &str = "uses a library that apolo does not recognise, so its events do not wait for its ready listeners, and an error in those fails no deploy: load its commands before the login";
+
 /// The measurements of one process. Pure.
 #[derive(Debug, Default)]
 struct ProcessMeter {
@@ -99,8 +102,14 @@ pub(super) async fn measure(
         }
         let (launcher, had_warning) =
             (Arc::clone(&supervisor.launcher), meter.usage.warning.is_some());
-        let measured = spawn_blocking(move || launcher.usage(pid?)).await.ok().flatten();
+        let measure =
+            move || (pid.and_then(|it| launcher.usage(it)), launcher.has_unknown_library());
+        let (measured, is_unknown) = spawn_blocking(measure).await.unwrap_or_default();
         meter.take(measured, is_ready, std::mem::replace(&mut at, Instant::now()).elapsed());
+        // One note is enough for all bot shards.
+        if is_unknown && pid.is_some() && shard.is_none_or(|it| it.index == 0) {
+            meter.usage.warning.get_or_insert_with(|| UNKNOWN_LIBRARY.to_owned());
+        }
         if let Some(warning) = meter.usage.warning.as_ref().filter(|_| !had_warning) {
             warn!("the bot {warning}");
         }

@@ -20,6 +20,6 @@ pub struct CopyUsage {
     pub processor_percent: Option<u64>,
     /// How often the copy was replaced because of its memory.
     pub renewals: u32,
-    /// Why the limit has no effect.
+    /// Why the limit has no effect, or what else apolo does not do for this process.
     pub warning: Option<String>,
 }

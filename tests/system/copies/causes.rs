@@ -242,3 +242,24 @@ async fn a_deploy_warns_if_its_old_process_is_killed() {
     assert!(told.contains("deployed") && told.contains("`--deploy stop-first`"), "{told}");
     assert!(!machines.succeed(0, "apolo deploy").contains("was killed"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_library_that_the_script_does_not_recognise_is_one_note() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let bot = "const { REST } = require('@discordjs/rest');
+        const token = process.env.BOTS_OWN_TOKEN, rest = new REST().setToken(token);
+        new (require('@discordjs/ws').WebSocketManager)({ token, intents: 1, rest }).connect();";
+    fs::write(machines.folder(0).join("core.cjs"), bot).unwrap();
+
+    machines.start(0, "apolo run -- node core.cjs");
+
+    machines.places(0).await;
+    tells(
+        &machines,
+        0,
+        "library",
+        &["note: the bot on node-1 uses a library that", "ready listeners"],
+    )
+    .await;
+    assert_eq!(machines.nodes.log(0).matches("does not recognise").count(), 1);
+}

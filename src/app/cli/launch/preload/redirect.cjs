@@ -10,7 +10,7 @@ const { reportConnection } = require('./children.cjs');
 const { followEvents } = require('./connections.cjs');
 const { isNodeJs, node, parse, variable } = require('./environment.cjs');
 const { noteLogin } = require('./held.cjs');
-const { answerHello, starts } = require('./readiness.cjs');
+const { answerHello, hasKnownClient, starts } = require('./readiness.cjs');
 const { notePost, report, reportLife, reportOfProcess } = require('./reports.cjs');
 const { nameClient } = require('./threads.cjs');
 const { wrap } = require('./wrappers.cjs');
@@ -128,6 +128,7 @@ function goesToNode(origin, path, isWebSocket) {
 /** Says in the path of a gateway connection who connects, and whether it is starting. A request can pass here twice. */
 function pathAtNode(path = '/', isWebSocket, isStarting = starts.size > 0) {
   if (!isWebSocket || /^\/apolo\/|[?&]apolo_start/.test(path)) return path;
+  if (threads.isMainThread && !hasKnownClient()) reportOfProcess('unknown');
   const start = variable('APOLO_START_ID');
   const who = start && `apolo_start=${start}&${nameClient()}`;
   const query = [who, isStarting && 'apolo_starting=1'].filter(Boolean).join('&');

@@ -38,7 +38,9 @@ def redirect(module: ModuleType) -> None:
                 if START_ID:
                     url = url.update_query(apolo_start=START_ID, **name_process())
                 readiness = connecting.get()
-                if readiness and readiness.is_starting:
+                if not readiness:
+                    report_of_process("unknown")
+                elif readiness.is_starting:
                     url = url.update_query(apolo_starting=1)
             note_post(method, url.raw_path)
             # These were chosen for a connection to Discord.

@@ -76,6 +76,10 @@ impl Launcher for BotCommand {
         family::usage(id)
     }
 
+    fn has_unknown_library(&self) -> bool {
+        self.processes.show_unknown_library()
+    }
+
     fn listening_ports(&self, id: Option<u32>) -> Vec<u16> {
         family::listening_ports(id)
     }

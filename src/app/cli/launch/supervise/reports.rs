@@ -9,6 +9,7 @@
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener or other work of its start: one of its code, or any other |
+//! | `unknown` | has connected to the gateway with a library that the scripts don't know |
 //! | `posted` | has posted a message long after its last event. It creates the file anew each time |
 //! | `halted` | has come to a port in the file `reserved`, and waits until that file is gone |
 //!
@@ -89,6 +90,12 @@ impl RunningReports {
         let mut lists = all.iter().filter_map(|it| it.list("writes")).peekable();
         lists.peek()?;
         Some(lists.flatten().map(PathBuf::from).collect())
+    }
+
+    /// Whether all processes use a library that the scripts don't know. This blocks.
+    pub(super) fn show_unknown_library(&self) -> bool {
+        let all: Vec<_> = self.all.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
+        !all.is_empty() && all.iter().all(|it| it.has("unknown"))
     }
 
     /// Whether a copy has started the bot in further processes. This blocks.
