@@ -7,7 +7,7 @@ from .manifests import NODE, Manifests, port_of
 from .rules import DRAIN_SECONDS_MAX, rule, rule_of_any_pod
 
 # By which the binary takes its secrets, and which its --help has not: they are no flags.
-SECRETS = ("DISCORD_TOKEN", "APOLO_API_TOKEN", "APOLO_BOT_TOKEN")
+SECRETS = ("DISCORD_TOKEN", "APOLO_API_TOKEN", "APOLO_BOT_TOKEN", "APOLO_NOTIFY_URL")
 
 # The names in `apolo join --help`, by `known_settings`. Empty where no binary was given.
 KNOWN: set[str] = set()
