@@ -13,7 +13,7 @@ use apolo_base::model::{HealthStatus, escaped};
 const CAUSES_MAX: usize = 3;
 
 /// The most characters of a cause's text. With their steps and the error, three stay below Discord's 2,000.
-const CAUSE_CHARS_MAX: usize = 400;
+const CAUSE_CHARS_MAX: usize = 350;
 
 /// Discord's message flag for a message that makes no sound.
 const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
