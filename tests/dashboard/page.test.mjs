@@ -333,7 +333,7 @@ test('a tile shows the commands that wait for the bot', { skip }, async () => {
 });
 
 test('the page begins with the bot, and leaves out features that are not in use', { skip }, async () => {
-  const usage = { uptimeMs: 90_000, memoryBytes: 300 << 20, processorMs: 8_000, processorPercent: 12 };
+  const usage = { uptimeMs: 90_000, memoryBytes: 300 << 20, processorMs: 8_000, processorPercent: 12, commit: '5f'.repeat(20) };
   const rows = [{ botShard: null, node: 'node-2', status: 'ready', restarts: 1, lastEnd: 'it hung', release: 'v42', usage }];
   const copies = { wanted: 1, ready: 1, hosts: ['node-2'], rows, lastAwayMs: 11_000, backForMs: 80_000 };
   const gateway = { url: null, total: null, connected: 0, bypassedBy: [], backlog: {}, botShards: [], waiting: [], waitingCount: 0, copies };
@@ -341,7 +341,7 @@ test('the page begins with the bot, and leaves out features that are not in use'
   await open({}, { before: (node) => Object.assign(node.view, { gateway, kept: { bytes: 0, limit: 1 }, consumers: { groups: [] } }) });
 
   await settled('#away', '11');
-  assert.match(await textOf('.verdict + section tbody'), /node-2.*ready.*v42.*300.*12 %.*it hung/);
+  assert.match(await textOf('.verdict + section tbody'), /node-2.*ready.*v42, commit 5f5f5f5.*300.*12 %.*it hung/);
   assert.deepEqual(await page.$$eval('#kept, #consumers, #failover', (all) => all.map((it) => it.checkVisibility())), [false, false, false]);
   assert.deepEqual(complaints, []);
 });

@@ -69,6 +69,73 @@ fn usage_errors_end_with_64() {
 }
 
 #[test]
+fn the_short_help_of_run_fits_a_screen() {
+    let [short, long] = ["-h", "--help"].map(|it| stdout(&apolo(&["run", it], &[])));
+
+    assert!(short.lines().count() <= 40 && !short.contains("--new-sessions"), "{short}");
+    assert!(long.contains("apolo reshard"), "{long}");
+}
+
+#[test]
+fn what_an_owner_types_out_of_habit_leads_to_the_right_command() {
+    for (line, status, meant) in [
+        ("reload", 64, "`apolo deploy`"),
+        ("ls", 64, "`apolo status`"),
+        ("list", 64, "`apolo status`"),
+        ("rollback", 64, "`apolo ship --rollback`"),
+        ("run node bot.js", 64, "`--` is missing"),
+        ("startup run npm start", 64, "`--` is missing"),
+        ("ship node-1", 64, "node-1:/srv/bot"),
+        ("ship --rollback --ref main", 64, "cannot be used with"),
+        ("logs --lines 50 --data-dir /does/not/exist", 1, "no node is running"),
+    ] {
+        let output = apolo(&line.split(' ').collect::<Vec<_>>(), &[]);
+
+        let said = stderr(&output);
+        assert_eq!(output.status.code(), Some(status), "{said}");
+        assert!(said.contains(meant) && !said.contains("similar"), "{said}");
+    }
+}
+
+#[test]
+fn a_size_may_have_a_fraction() {
+    let output = apolo(&["config", "--bot-memory", "1.5G"], &[]);
+
+    assert!(stdout(&output).contains("1536MiB"), "{}", stderr(&output));
+    assert_eq!(apolo(&["config", "--bot-memory", "1.5.0G"], &[]).status.code(), Some(64));
+}
+
+#[test]
+fn a_unit_has_the_whole_line_and_no_secret() {
+    const TOKEN: &str = "a.token.of-the-bot";
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let startup = |words: &[&str]| {
+        let mut startup = Command::new(env!("CARGO_BIN_EXE_apolo"));
+        startup
+            .args(["startup", "run", "--bot-memory", "1G", "--"])
+            .args(words)
+            .current_dir(&folder);
+        let variables =
+            [("DISCORD_TOKEN", TOKEN), ("APOLO_LOG", "debug"), ("PATH", "/nvm:/usr/bin")];
+        startup.env_clear().envs(variables).output().expect("it was built for this test")
+    };
+
+    let output = startup(&["npm", "start", "--", "--help"]);
+
+    let (unit, said) = (stdout(&output), stderr(&output));
+    assert!(unit.contains(" run --bot-memory 1G -- npm start -- --help\n"), "{unit}{said}");
+    assert!(unit.contains("\nEnvironment=PATH=/nvm:/usr/bin\n") && !unit.contains(TOKEN), "{unit}");
+    for part in ["the token is only in this shell", "APOLO_LOG", "systemctl enable --now apolo-"] {
+        assert!(said.contains(part) && !said.contains(TOKEN), "{part} in {said}");
+    }
+
+    std::fs::write(folder.path().join(".env"), format!("TOKEN={TOKEN}")).expect("a file");
+    assert!(!stderr(&startup(&["npm", "start"])).contains(".env"));
+    let refused = startup(&["node", "bot.js", &format!("--login={TOKEN}")]);
+    assert_eq!((refused.status.code(), &*stdout(&refused)), (Some(64), ""));
+}
+
+#[test]
 fn a_wrong_setting_ends_with_64_and_names_value_origin_and_remedy() {
     let output = apolo(&["status"], &[("APOLO_ENDPOINT", "ftp://10.0.0.7")]);
 

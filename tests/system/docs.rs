@@ -22,6 +22,7 @@ fn not_run(words: &[String]) -> Option<&'static str> {
         "leave" | "recover" => Some("it ends the node"),
         "drain" | "undrain" | "move" | "transfer-leader" | "remove" => Some("it needs two nodes"),
         "deploy" | "stop" | "start" => Some("it needs a bot; `copies` runs it"),
+        "ship" => Some("it needs machines; `ship` runs it"),
         "doctor" => Some("it asks Discord"),
         _ if has(&["--follow", "--watch", "watch"]) => Some("it goes on until it is stopped"),
         _ if has(&["--endpoint"]) => Some("it asks a node elsewhere"),

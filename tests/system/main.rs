@@ -20,6 +20,7 @@ mod outbound;
 mod proxy;
 mod relay;
 mod secrets;
+mod ship;
 mod simulator;
 mod store;
 mod supervised;

@@ -39,7 +39,7 @@ pub(super) fn line_of_held(held: HeldView) -> String {
     )
 }
 
-/// Where the bot runs, what it uses, and how long it was last away. The short form ends with its memory.
+/// Where the bot runs, what it uses, and how long it was last away. The short form ends with its commit.
 pub(super) fn copies(all: &CopiesView, is_short: bool) -> String {
     let CopiesView { ready, wanted, hosts, .. } = all;
     let mut text = format!(
@@ -84,6 +84,7 @@ const COPIES: &[&str] = &[
     "last end",
     ">up",
     ">memory",
+    "commit",
     ">processor",
     "release",
 ];
@@ -114,6 +115,7 @@ fn copy(row: &CopyRow) -> Vec<String> {
         dash(row.last_end.clone()),
         dash(usage.map(|it| uptime(it.uptime_ms))),
         dash(usage.and_then(|it| Some(format!("{} MiB", thousands(it.memory_bytes? >> 20))))),
+        dash(usage.and_then(|it| Some(it.commit.as_ref()?.chars().take(7).collect()))),
         dash(usage.and_then(|it| Some(format!("{} %", it.processor_percent?)))),
         dash(row.release.clone()),
     ]

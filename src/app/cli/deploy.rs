@@ -32,6 +32,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long one step may take. A node gives up on a new process a little sooner.
 const STEP_WITHIN: Duration = Duration::from_mins(16);
 
+/// A failure is reported no sooner. The hosts look at their folders when a deploy begins, and tell each other once a second.
+const CAUSE_WITHIN: Duration = Duration::from_secs(3);
+
 /// How many lines of a process that has failed are shown. A stack trace follows the cause.
 const LAST_LINES: usize = 25;
 
@@ -44,11 +47,32 @@ const NEVER_CONNECTED: &str = "the bot has never connected to a node's gateway; 
 const CONFLICTS: [&str; 6] =
     ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
 
+/// What a deploy has to show.
+pub(super) enum DeployNews {
+    Line(String),
+    Warning(String),
+}
+
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = arguments.flags.client_for_bot()?;
-    say(client.change(&["deploy"]).await?.done)?;
+    let show = async |news| match news {
+        DeployNews::Line(line) => say(line),
+        DeployNews::Warning(warning) => {
+            warn(&warning);
+            Ok(())
+        }
+    };
+    follow(&client, show).await
+}
+
+/// Begins a deploy, and waits for its end.
+pub(super) async fn follow(
+    client: &ApiClient,
+    show: impl AsyncFn(DeployNews) -> Result<(), CommandFailure>,
+) -> Result<(), CommandFailure> {
+    show(DeployNews::Line(client.change(&["deploy"]).await?.done)).await?;
     let (mut shown, mut advanced, mut heard) = (String::new(), Instant::now(), Instant::now());
-    let mut number = None;
+    let (mut number, began) = (None, Instant::now());
     while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
         let view = client.view().await.ok().filter(|view| view.lease);
         let gateway = view.and_then(|view| view.gateway).unwrap_or_default();
@@ -60,19 +84,28 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
                 ));
             }
             let step = step(&copies);
+            if step.is_err() && began.elapsed() < CAUSE_WITHIN {
+                sleep(ASK_EVERY).await;
+                continue;
+            }
             if !matches!(step, Ok(Some(_))) {
-                copies.warnings.iter().for_each(|warning| warn(warning));
+                for warning in &copies.warnings {
+                    show(DeployNews::Warning(warning.clone())).await?;
+                }
             }
             if step.is_err() {
-                show_last_lines(&client, &copies).await;
+                for news in last_lines(client, &copies).await.unwrap_or_default() {
+                    show(news).await?;
+                }
             }
-            let Some(step) = step.map_err(failed)? else {
-                return say(format_args!("deployed: {0} of {0} replaced and ready", copies.wanted));
+            let Some(step) = step.map_err(|why| failed(&why, &copies))? else {
+                let done = format!("deployed: {0} of {0} replaced and ready", copies.wanted);
+                return show(DeployNews::Line(done)).await;
             };
             if step != shown {
-                say(escaped(&step))?;
+                show(DeployNews::Line(escaped(&step).to_string())).await?;
                 if step == AWAITS_COPIES && gateway.total.is_none() {
-                    warn(NEVER_CONNECTED);
+                    show(DeployNews::Warning(NEVER_CONNECTED.to_owned())).await?;
                 }
                 (shown, advanced) = (step, heard);
             }
@@ -104,21 +137,26 @@ fn step(copies: &CopiesView) -> Result<Option<String>, String> {
     }
 }
 
-/// Shows nothing to a caller that may not read the logs.
-async fn show_last_lines(client: &ApiClient, copies: &CopiesView) -> Option<()> {
+/// `None` for a caller that may not read the logs.
+async fn last_lines(client: &ApiClient, copies: &CopiesView) -> Option<Vec<DeployNews>> {
     let row = copies.rows.iter().find(|row| row.outdated)?;
     // The node may still be reading them.
     sleep(ASK_EVERY).await;
     let mut lines = client.logs("", row.bot_shard).await.ok()?.lines;
     lines.retain(|it| it.node == row.node && Some(it.pid) == row.failed_pid);
     let last = &lines[lines.len().saturating_sub(LAST_LINES)..];
-    last.iter().try_for_each(|it| say(super::logs::shown(it, false))).ok()?;
     let has_conflict =
         last.iter().any(|line| CONFLICTS.iter().any(|it| line.text.to_lowercase().contains(it)));
-    has_conflict.then(|| warn("if the bot can't run twice, use `--deploy stop-first`"))
+    let advice = "if the bot can't run twice, use `--deploy stop-first`";
+    let lines = last.iter().map(|it| DeployNews::Line(super::logs::shown(it, false)));
+    Some(lines.chain(has_conflict.then(|| DeployNews::Warning(advice.to_owned()))).collect())
 }
 
-fn failed(why: String) -> CommandFailure {
+fn failed(why: &str, copies: &CopiesView) -> CommandFailure {
+    if !copies.token_changed_on.is_empty() {
+        return CommandFailure::failed(format!("the deploy has stopped, and the token has changed: {why}"))
+            .help("A node refuses every token but the one that it has read at its start. Restart all nodes, with the new token in each .env.");
+    }
     CommandFailure::failed(format!("the deploy has stopped: {why}"))
         .help("`apolo logs` shows what the bot has printed. Fix or restore the code on every machine, and deploy again. A copy that restarts or moves runs the code that it finds.")
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// The everyday commands come first. One that is not named here goes into the last group.
 const GROUPS: [(&str, &str); 7] = [
-    ("Run the bot", "dev run join exec deploy stop start"),
+    ("Run the bot", "dev run join exec deploy ship stop start startup"),
     ("See what it does", "status logs events shards rest guild doctor"),
     ("Change shards", "respawn reshard move unhalt"),
     ("Change the cluster", "drain undrain leave remove transfer-leader recover"),
@@ -33,10 +33,7 @@ const SETTING_GROUPS: [(&str, &str); 8] = [
 
 /// The flags that `-h` shows, for each command that has all settings.
 const EVERYDAY: [(&str, &str); 4] = [
-    (
-        "run",
-        "data-dir config log-level http-addr deploy stop-signal bot-memory hang-timeout repeats hold-commands intents total-shards",
-    ),
+    ("run", "data-dir config log-level http-addr deploy bot-memory repeats hold-commands"),
     (
         "join",
         "data-dir name config log-level http-addr deploy hold-commands discover expect ca-dir join-token-file bot-shards",

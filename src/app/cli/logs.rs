@@ -30,7 +30,7 @@ pub(super) struct Arguments {
     #[arg(long, short)]
     follow: bool,
     /// Begin with only the last COUNT lines
-    #[arg(long, short = 'n', value_name = "COUNT")]
+    #[arg(long, short = 'n', visible_alias = "lines", value_name = "COUNT")]
     tail: Option<usize>,
     /// Show only lines that are younger than this, such as 10m
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]

@@ -45,11 +45,14 @@ mod reshard;
 mod rest;
 mod run;
 mod shards;
+mod ship;
 #[cfg(feature = "simulator")]
 mod simulate;
+mod startup;
 mod status;
 mod stop;
 mod tether;
+mod tips;
 mod token;
 mod unhalt;
 mod version;
@@ -86,10 +89,14 @@ enum Command {
     /// Restart the bot with its new code, one copy after the other
     #[command(visible_alias = "restart")]
     Deploy(deploy::Arguments),
+    /// Bring a git commit to every machine and deploy it, or go back if it fails
+    Ship(ship::Arguments),
     /// End the bot's processes, while its shards stay connected
     Stop(stop::Arguments),
     /// Start the bot again after `stop`
     Start(stop::Arguments),
+    /// Print a systemd unit that starts the node and the bot at every boot
+    Startup(startup::Arguments),
     /// Try apolo against a simulated Discord, without a token
     #[cfg(feature = "simulator")]
     Dev(dev::Arguments),
@@ -205,7 +212,8 @@ pub fn run() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let asked = !error.use_stderr();
-            let _ = error.print();
+            let command = std::env::args_os().nth(1).unwrap_or_default();
+            let _ = tips::add_to(error, command.to_str()).print();
             return if asked { ExitCode::SUCCESS } else { ExitCode::from(USAGE) };
         }
     };
@@ -237,8 +245,10 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Join(arguments) => wait_for(join::run(arguments)),
         Command::Exec(arguments) => launch::exec::run(arguments),
         Command::Deploy(arguments) => wait_for(deploy::run(arguments)),
+        Command::Ship(arguments) => wait_for(ship::run(arguments)),
         Command::Stop(arguments) => wait_for(stop::stop(arguments)),
         Command::Start(arguments) => wait_for(stop::start(arguments)),
+        Command::Startup(arguments) => startup::run(arguments),
         Command::Ca(arguments) => ca::run(&arguments),
         #[cfg(feature = "simulator")]
         Command::Dev(arguments) => wait_for(dev::run(arguments)),
@@ -331,7 +341,8 @@ mod tests {
     #[test]
     fn texts_below_the_options_are_wrapped_once() {
         fn check(command: &clap::Command) {
-            let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let text = command.get_after_long_help().or_else(|| command.get_after_help());
+            let text = text.map(ToString::to_string).unwrap_or_default();
             for line in text.lines() {
                 assert!(line.chars().count() <= WIDTH_MAX, "{}: {line}", command.get_name());
             }

@@ -19,7 +19,7 @@ use apolo_base::telemetry;
 use apolo_ports::consumer::{Consumers, Group};
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = FIRST_EXAMPLES, after_long_help = EXAMPLES)]
 pub(super) struct Arguments {
     /// Apply a changed --total-shards or --intents to the whole cluster; each shard identifies once
     #[arg(long = "new-sessions", alias = "reshard")]
@@ -45,6 +45,11 @@ pub(super) struct BotArguments {
     #[arg(skip)]
     pub(super) may_be_debugged: bool,
 }
+
+const FIRST_EXAMPLES: &str = "\
+Examples:
+  apolo run -- node bot.js                      with your bot; the token may be in .env
+  apolo run --bot-memory 1.5G -- python bot.py  replace the bot when it leaks memory";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -34,8 +34,7 @@ const STARTS_WITHIN: Duration = Duration::from_mins(15);
 type Progress = Result<bool, String>;
 
 pub(super) async fn stop(arguments: Arguments) -> Result<(), CommandFailure> {
-    let help = "The stop stays in effect, and that node follows when it is back. Make sure that its machine is off, or run `apolo start`.";
-    let copies = switch(arguments, "stop", has_stopped, STOPS_WITHIN, help).await?;
+    let copies = until_stopped(&request(arguments, "stop").await?).await?;
     let commands = copies.hold_commands_ms.map_or_else(
         || "Slash commands fail, because --hold-commands is not set".to_owned(),
         |ms| format!("Slash commands wait for up to {} s", ms / 1_000),
@@ -46,20 +45,33 @@ pub(super) async fn stop(arguments: Arguments) -> Result<(), CommandFailure> {
 }
 
 pub(super) async fn start(arguments: Arguments) -> Result<(), CommandFailure> {
-    let help = "apolo keeps trying. `apolo status` shows how far it has come.";
-    let copies = switch(arguments, "start", has_started, STARTS_WITHIN, help).await?;
+    let copies = until_started(&request(arguments, "start").await?).await?;
     say(format_args!("started: {} of {} ready", copies.ready, copies.wanted))
 }
 
-async fn switch(
-    arguments: Arguments,
+async fn request(arguments: Arguments, verb: &str) -> Result<ApiClient, CommandFailure> {
+    let client = ApiClient::new(&configure(arguments.flags)?)?;
+    say(client.change(&[verb]).await?.done)?;
+    Ok(client)
+}
+
+pub(super) async fn until_stopped(client: &ApiClient) -> Result<CopiesView, CommandFailure> {
+    let help = "The stop stays in effect, and that node follows when it is back. Make sure that its machine is off, or run `apolo start`.";
+    until_switched(client, "stop", has_stopped, STOPS_WITHIN, help).await
+}
+
+pub(super) async fn until_started(client: &ApiClient) -> Result<CopiesView, CommandFailure> {
+    let help = "apolo keeps trying. `apolo status` shows how far it has come.";
+    until_switched(client, "start", has_started, STARTS_WITHIN, help).await
+}
+
+async fn until_switched(
+    client: &ApiClient,
     verb: &str,
     progress: fn(&CopiesView, bool) -> Progress,
     within: Duration,
     help: &'static str,
 ) -> Result<CopiesView, CommandFailure> {
-    let client = ApiClient::new(&configure(arguments.flags)?)?;
-    say(client.change(&[verb]).await?.done)?;
     let late = Instant::now() + within;
     loop {
         let gateway = client.view().await?.gateway.unwrap_or_default();

@@ -27,6 +27,11 @@ pub trait Launcher: fmt::Debug + Send + Sync {
         None
     }
 
+    /// The git commit from which a running process has started.
+    fn commit(&self, _id: u32) -> Option<String> {
+        None
+    }
+
     /// What a process and its descendants use. `None` if this machine can't tell. It may block.
     fn usage(&self, _id: u32) -> Option<ProcessUsage> {
         None

@@ -13,7 +13,7 @@ use super::{
 };
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
-use apolo_base::model::{BotShard, CopyUsage, whole_millis};
+use apolo_base::model::{BotShard, CopyUsage, FolderSigns, whole_millis};
 
 /// Each measurement reads all of `/proc`.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -75,6 +75,15 @@ impl ProcessMeter {
     }
 }
 
+impl Supervisor {
+    /// Passes on to the status what was found in the bot's folder.
+    pub(crate) fn show_folder(&self, signs: FolderSigns) {
+        if let Some(node) = &self.node {
+            node.connections.show_folder(signs);
+        }
+    }
+}
+
 /// Runs until the copy has ended.
 pub(super) async fn measure(
     supervisor: Supervisor,
@@ -98,6 +107,7 @@ pub(super) async fn measure(
         if pid != meter.pid {
             let mut usage = CopyUsage::default();
             (usage.memory_limit_bytes, usage.renewals) = (memory_limit_bytes, meter.usage.renewals);
+            usage.commit = pid.and_then(|it| supervisor.launcher.commit(it));
             (meter, at) = (ProcessMeter { pid, usage, ..ProcessMeter::default() }, Instant::now());
         }
         let (launcher, had_warning) =

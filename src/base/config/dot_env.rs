@@ -28,7 +28,8 @@ const OTHER_TOKENS: [&str; 4] = ["eyJ", "SG.", "pk.", "sk."];
 const ENCRYPTED: &str = "encrypted:";
 
 /// The bot's token, as the bot sees it after it has loaded the file.
-pub(super) fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigError> {
+#[doc(hidden)]
+pub fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigError> {
     let text = read(path).map_err(|reason| ConfigError::Secret {
         origin: Origin::File { path: path.to_owned(), line: 1 },
         problem: format!("can't be read: {reason}"),
@@ -176,7 +177,8 @@ fn candidate(name: &str, value: &str) -> Option<Token> {
 }
 
 /// Whether the value has the form of Discord's tokens. Their first part is the bot's id of 17 to 20 digits, in Base64.
-fn is_real(value: &str) -> bool {
+#[doc(hidden)]
+pub fn is_real(value: &str) -> bool {
     let parts: Vec<_> = value.trim_start_matches("Bot ").split('.').collect();
     let is_digits = |id: &str| id.bytes().step_by(4).all(|it| matches!(it, b'M'..=b'O'));
     matches!(parts[..], [id, _, _] if (23..=28).contains(&id.len()) && is_digits(id))

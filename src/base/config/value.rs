@@ -144,10 +144,10 @@ pub(super) fn span(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, 
     }
 }
 
-/// A number of bytes, with a unit as Kubernetes or Docker write it: `32MiB`, `32Mi`, `32MB` or `32m`.
+/// A number of bytes, with a unit as Kubernetes or Docker write it: `32MiB`, `32Mi`, `32MB`, `32m` or `1.5G`.
 pub(super) fn size(text: &str, range: RangeInclusive<u64>) -> Result<u64, Invalid> {
-    let (number, unit) =
-        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) = text
+        .split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
     let unit: u64 = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "k" | "ki" | "kib" => 1 << 10,
@@ -156,10 +156,11 @@ pub(super) fn size(text: &str, range: RangeInclusive<u64>) -> Result<u64, Invali
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
-        _ => return Err(Invalid::new("is not a whole number with a unit such as MiB")),
+        _ => return Err(Invalid::new("is not a number with a unit such as MiB")),
     };
-    let number: u64 = number.parse().map_err(|_| Invalid::new("is not a size"))?;
-    let bytes = number.checked_mul(unit).filter(|bytes| range.contains(bytes));
+    let number: f64 = number.parse().map_err(|_| Invalid::new("is not a size"))?;
+    // This is exact up to 8 PiB, and saturates.
+    let bytes = Some((number * unit as f64).round() as u64).filter(|bytes| range.contains(bytes));
     let (least, most) = (shown_size(*range.start()), shown_size(*range.end()));
     bytes.ok_or_else(|| Invalid::new(format!("is not between {least} and {most}")))
 }

@@ -22,4 +22,7 @@ pub struct CopyUsage {
     pub renewals: u32,
     /// Why the limit has no effect, or what else apolo does not do for this process.
     pub warning: Option<String>,
+    /// The git commit that the bot's folder had when the process started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }

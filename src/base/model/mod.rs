@@ -9,6 +9,7 @@ mod copy_usage;
 mod disk;
 mod epoch;
 mod escape;
+mod folder_signs;
 mod format;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -38,6 +39,8 @@ pub use copy_usage::CopyUsage;
 pub use disk::DiskSpace;
 pub use epoch::Epoch;
 pub use escape::{escaped, escaped_lines};
+#[doc(hidden)]
+pub use folder_signs::FolderSigns;
 pub use format::{Format, Formats};
 pub use health::{HealthStatus, ShardHealth, ShardStatus, SystemHealth, system_health};
 pub use id::{

@@ -150,7 +150,7 @@ impl FatalClose {
     pub const fn advice(self) -> &'static str {
         match self.0 {
             4004 => {
-                "Discord refused the token: put the bot's current token into DISCORD_TOKEN, start every node again, then run `apolo unhalt`."
+                "Discord refused the token: put the bot's current token into DISCORD_TOKEN or .env, and start every node again, which ends the halt."
             }
             4010 => {
                 "Discord refused the number of shards: unless apolo changes it by itself, run `apolo reshard N` with the one that `apolo doctor` names, which needs no `apolo unhalt`."

@@ -29,6 +29,9 @@ pub struct CopiesView {
     pub deploy_failure: Option<String>,
     /// Warnings about the bot itself, such as a data file that it changes, or code that differs between machines.
     pub warnings: Vec<String>,
+    /// The names of the nodes that need a restart, because the token in their `.env` has changed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub token_changed_on: Vec<String>,
     /// How long the bot was last away since this node started, in milliseconds. It is measured once a second.
     pub last_away_ms: Option<u64>,
     /// How long ago that has ended.
@@ -135,6 +138,10 @@ pub(crate) fn update_readiness(view: &StatusView) -> Readiness {
 }
 
 impl CopiesView {
+    /// How a warning begins if the machines do not have the same code.
+    #[doc(hidden)]
+    pub const CODE_DIFFERS: &str = "the bot's code differs between";
+
     /// Keeps at most `rows_max` rows, preferably those that need attention.
     pub fn abridge(&mut self, rows_max: usize) {
         self.rows.sort_by_key(|row| (row.status == CopyStatus::Ready, row.restarts == 0));
@@ -153,8 +160,10 @@ impl CopiesView {
                 self.differing.join(", ")
             )
         });
-        let failure =
-            self.deploy_failure.as_ref().filter(|_| self.rows.iter().any(|it| it.outdated));
+        // After a change of the token, the code is probably not at fault.
+        let blames_code =
+            self.token_changed_on.is_empty() && self.rows.iter().any(|it| it.outdated);
+        let failure = self.deploy_failure.as_ref().filter(|_| blames_code);
         let ended = self.rows.iter().find_map(CopyRow::crash);
         let is_one_of_several = self.wanted > 1;
         let found = [

@@ -242,6 +242,7 @@ mod tests {
             role: RaftRole::Voter,
             lost,
             drains: false,
+            stays_drained: false,
             shards: 0,
             boot: 1,
             said,

@@ -247,6 +247,9 @@ pub struct NodeRow {
     pub lost: bool,
     /// Whether the node is draining.
     pub drains: bool,
+    /// Whether an operator has drained it. A node that only stops accepts shards again after its restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_drained: bool,
     /// The number of shards that it owns.
     pub shards: usize,
     /// Counts the node's starts.

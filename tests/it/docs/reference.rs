@@ -135,7 +135,7 @@ fn describe(text: &mut String, command: &Command, parent: &str) {
             .push_str("\nAlso every [setting](configuration.md#settings) except `--endpoint`, and `--config`.\n"),
         None => {}
     }
-    if let Some(more) = command.get_after_help() {
+    if let Some(more) = command.get_after_long_help().or_else(|| command.get_after_help()) {
         let _ = write!(text, "\n```text\n{}\n```\n", more.to_string().trim_end());
     }
     for inner in command.get_subcommands() {

@@ -1,6 +1,7 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
 mod causes;
+mod chores;
 mod control;
 mod logs;
 mod notify;

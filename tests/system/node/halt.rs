@@ -53,6 +53,29 @@ async fn a_fatal_close_code_costs_one_attempt_and_waits_for_the_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_start_with_an_accepted_token_lifts_the_halt_of_a_wrong_one_once() {
+    let discord = discord(1).await;
+    discord.inject(Fault::Close { code: Some(4004), when: When::Identify }).expect("it is valid");
+    let directory = TempDir::new().expect("a directory");
+
+    for attempts in 1..=2 {
+        let node =
+            start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
+        let is_refused = async || {
+            discord.truth().identifies.len() == attempts && node.state().ledger().halted().is_some()
+        };
+        until("the gateway refuses the token", is_refused).await;
+        node.shutdown().await;
+    }
+    discord.clear_faults();
+    let node = start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
+
+    until("the shard is ready", async || ready(&node) == 1).await;
+    assert_eq!(discord.truth().identifies.len(), 3);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fatal_close_code_halts_identifies_while_handlers_still_run() {
     let discord = discord(2).await;
     let directory = TempDir::new().expect("a directory");

@@ -20,6 +20,7 @@
 pub(super) mod alive;
 #[cfg(feature = "simulator")]
 pub(super) mod bypass;
+mod commits;
 mod descendants;
 pub(super) mod exec;
 mod failover;
@@ -38,7 +39,7 @@ pub(super) use inspect::real_data::real_data;
 #[cfg(feature = "simulator")]
 pub(super) use supervise::beside;
 pub(super) use supervise::{catch_bot_signals, caught, flush_bot_output};
-pub(super) use workplace::settle_folders;
+pub(super) use workplace::{bot_folder, settle_folders};
 
 use std::{
     ffi::OsString,
@@ -53,9 +54,9 @@ use tokio::process::Command;
 
 use super::CommandFailure;
 use apolo_base::config::{Environment, GATEWAY_URL_VARIABLE};
+use commits::StartCommits;
 use scripts::Scripts;
 use supervise::RunningReports;
-use workplace::bot_folder;
 
 /// A bot's command, and the scripts that send it to a node.
 #[derive(Debug)]
@@ -68,6 +69,7 @@ pub(super) struct BotCommand {
     reports: TempDir,
     /// The same for each supervised process.
     pub(super) processes: RunningReports,
+    commits: StartCommits,
     /// This program. Its path is read early, because an update may replace the file.
     apolo: PathBuf,
     variables: Vec<(String, OsString)>,
@@ -97,8 +99,8 @@ impl BotCommand {
         variables.push((GATEWAY_URL_VARIABLE, gateway.as_str().into()));
         variables.push(("APOLO_REPORTS", reports.path().into()));
         let variables = variables.into_iter().map(|(name, it)| (name.to_owned(), it)).collect();
-        let processes = RunningReports::default();
-        Ok(Self { words, gateway, scripts, reports, processes, apolo, variables })
+        let (processes, commits) = Default::default();
+        Ok(Self { words, gateway, scripts, reports, processes, commits, apolo, variables })
     }
 
     /// Prepares a command for a gateway on this machine.

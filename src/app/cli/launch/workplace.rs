@@ -9,7 +9,7 @@ use std::{
 use apolo_base::config::Environment;
 
 /// The path by which apolo's folder was reached at the first call, or `.` while that leads nowhere.
-pub(super) fn bot_folder() -> &'static Path {
+pub(in crate::app::cli) fn bot_folder() -> &'static Path {
     static PATH: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
         Some(path_to(env::current_dir().ok()?, Environment::of_process().raw("PWD").map(Path::new)))
     });

@@ -73,6 +73,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
         warnings: super::findings::warnings(state, FileNames::Hidden),
+        token_changed_on: Vec::new(),
         last_away_ms: None,
         back_for_ms: None,
         last_error: None,

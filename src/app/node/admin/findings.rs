@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use apolo_base::model::NodeId;
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{CodeVersion, HostFindings};
-use apolo_ports::api::{GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
+use apolo_ports::api::{CopiesView, GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
 
 /// For this long, a failed copy stops an update that has no `--bot-release`. Then it is only a note.
 const FAILURE_WARNS_FOR: Duration = Duration::from_secs(60);
@@ -153,8 +153,9 @@ fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> O
     described.sort_unstable();
     (described.len() > 1).then(|| {
         format!(
-            "the bot's code differs between {}: a copy runs the code that it finds, so put the same on every machine, \
+            "{} {}: a copy runs the code that it finds, so put the same on every machine, \
              and deploy",
+            CopiesView::CODE_DIFFERS,
             described.join(" and ")
         )
     })
@@ -209,7 +210,7 @@ mod tests {
     #[test]
     fn a_node_with_an_untried_release_is_degraded_at_once_and_says_so_once() {
         let update_obstacle = Some("wait".to_owned());
-        let copies = Some(apolo_ports::api::CopiesView { update_obstacle, ..Default::default() });
+        let copies = Some(CopiesView { update_obstacle, ..Default::default() });
         let gateway = Some(GatewayView { copies, ..GatewayView::default() });
 
         let view = with_own_release(StatusView { gateway, ..StatusView::default() });

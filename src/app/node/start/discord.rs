@@ -55,6 +55,8 @@ pub(in crate::app::node) struct DiscordApi {
     change: Option<ClusterConfig>,
     /// Whether Discord has answered since the node started.
     answered: bool,
+    /// Whether this start may still lift the halt of a wrong token.
+    may_unhalt: bool,
     /// Failed requests in a row.
     failures: u32,
     /// The last answer about identifies.
@@ -88,6 +90,7 @@ impl DiscordApi {
             wanted: WantedConfig::of(config, reshard),
             change: None,
             answered: false,
+            may_unhalt: true,
             failures: 0,
             last: None,
             token: TokenStanding::default(),
@@ -284,6 +287,7 @@ impl DiscordApi {
         }
         self.last = Some(SeenLimit { limit: sighting, seen: Instant::now() });
         observe(raft, &url, application.recommended, &sighting).await?;
+        self.lift_halt_of_token(raft).await?;
         let Some(fixed) = fixed else {
             let cluster_config = cluster_config::first(&application, &self.wanted)?;
             check_identify_budget(raft, cluster_config)?;
@@ -310,6 +314,17 @@ impl DiscordApi {
         }
         recommend(fixed.total, &application);
         Ok(self.done(url))
+    }
+
+    /// Call this when Discord has accepted the token as this bot's. Only the first answer counts, so a gateway that still
+    /// refuses the token costs one attempt for each start.
+    async fn lift_halt_of_token(&mut self, raft: &RaftHandle) -> Result<(), NodeError> {
+        if self.may_unhalt && is_token_halted(&state(raft)) {
+            info!("Discord accepts this node's token, so identifies are no longer halted");
+            commit(raft, Command::Unhalt).await?;
+        }
+        self.may_unhalt = false;
+        Ok(())
     }
 
     fn done(&mut self, url: String) -> String {
@@ -383,9 +398,8 @@ fn ends_the_start(error: &NodeError, state: &State, knows_its_bot: bool) -> bool
     match error {
         NodeError::Discord(RestError::Unauthorized) => {
             // If there are sessions, a RESUME shows whether the gateway refuses the token too.
-            let halted = state.ledger().halted().map(|halted| FatalClose(halted.code));
             let may_resume = state.shards().values().any(|shard| shard.session().is_some());
-            !may_resume || halted == Some(FatalClose(4004))
+            !may_resume || is_token_halted(state)
         }
         NodeError::Facts(ClusterConfigError::Unaffordable { .. }) => knows_its_bot,
         NodeError::Discord(error) => !knows_its_bot && !error.is_retryable(),
@@ -393,6 +407,10 @@ fn ends_the_start(error: &NodeError, state: &State, knows_its_bot: bool) -> bool
         NodeError::Propose(error) => !error.is_retryable(),
         _ => true,
     }
+}
+
+fn is_token_halted(state: &State) -> bool {
+    state.ledger().halted().is_some_and(|it| FatalClose(it.code) == FatalClose(4004))
 }
 
 /// Returns an error if there are not enough identifies today for all shards of this configuration.

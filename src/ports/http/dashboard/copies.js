@@ -17,12 +17,16 @@ function processor({ usage }) {
   return Number.isFinite(usage?.processorPercent) ? `${usage.processorPercent} %, ${span(usage.processorMs)} in all` : NONE;
 }
 
+function release({ release: name, usage }) {
+  return [name, usage?.commit && `commit ${usage.commit.slice(0, 7)}`].filter(Boolean).join(', ') || NONE;
+}
+
 export class Copies {
   constructor() {
     this.table = new Table(at('copies').querySelector('tbody'), [
       { label: 'Runs on', head: true, read: text((row) => row.node + (row.botShard === null ? '' : `, shard ${row.botShard}`)) },
       { label: 'Status', read: (row, cell) => badge(cell, row.stopped ? 'stopped' : row.status, BADGES[row.status]) },
-      { label: 'Release', read: text((row) => row.release ?? NONE) },
+      { label: 'Release', read: text(release) },
       { label: 'Up', number: true, read: text(({ usage }) => (usage ? span(usage.uptimeMs) : NONE)) },
       { label: 'Memory', number: true, read: text(memory) },
       { label: 'Processor', number: true, read: text(processor) },

@@ -29,7 +29,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use apolo_base::model::{BotShard, CopyUsage, SessionId, ShardTotal, Unpoisoned as _};
+use apolo_base::model::{BotShard, CopyUsage, FolderSigns, SessionId, ShardTotal, Unpoisoned as _};
 use apolo_consensus::state::claims::BotProcess;
 
 /// How long the status shows that an extra client has lost events.
@@ -43,6 +43,7 @@ pub struct SupervisedConnections {
     starts: Arc<Mutex<Vec<Weak<BotStart>>>>,
     bars: Arc<Mutex<Vec<Weak<ClaimBar>>>>,
     usages: Arc<Mutex<Vec<MeasuredCopy>>>,
+    folder: Arc<Mutex<Option<FolderSigns>>>,
     /// Each REST request that waits for its permit or its answer has a weak reference.
     requests: Arc<()>,
     /// So has each connection that was displaced a minute ago, outside a deploy.
@@ -148,6 +149,16 @@ impl SupervisedConnections {
         let (sender, usage) = watch::channel(None);
         self.usages.lock().unpoisoned().push((shard, usage));
         sender
+    }
+
+    /// Shows what this node has found in the bot's folder.
+    pub fn show_folder(&self, signs: FolderSigns) {
+        *self.folder.lock().unpoisoned() = Some(signs);
+    }
+
+    /// `None` unless this node has the bot's command.
+    pub fn folder(&self) -> Option<FolderSigns> {
+        *self.folder.lock().unpoisoned()
     }
 
     /// What this node's copies use, each with its bot shard.

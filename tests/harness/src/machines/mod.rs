@@ -114,6 +114,14 @@ impl Machines {
         self.nodes.file(nth, "")
     }
 
+    /// Any program, on a machine.
+    pub fn command(nth: usize, program: &str) -> Command {
+        let words = network::enter(nth);
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).arg(program);
+        command
+    }
+
     /// A command line of apolo, typed in the bot's folder. No word has a space.
     pub fn typed(&self, nth: usize, line: &str) -> Command {
         let mut command = self.nodes.command(nth);

@@ -17,7 +17,7 @@ use apolo_base::model::UnixMillis;
 use apolo_consensus::state::copies::CodeVersion;
 
 /// The most entries that a scan looks at. A bot has far fewer without its dependencies.
-const ENTRIES_MAX: usize = 20_000;
+pub(super) const ENTRIES_MAX: usize = 20_000;
 
 /// The most entries of one folder. A fuller one holds data, such as a file for each user, so a sample is enough.
 pub(super) const FOLDER_ENTRIES_MAX: usize = 1_000;
@@ -26,7 +26,7 @@ pub(super) const FOLDER_ENTRIES_MAX: usize = 1_000;
 const CODE_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The most code that a scan reads. It reads only files that have changed.
-const CODE_BYTES_MAX: u64 = 64 << 20;
+pub(super) const CODE_BYTES_MAX: u64 = 64 << 20;
 
 /// The longest path that gets into the replicated state.
 const PATH_CHARS_MAX: usize = 200;
@@ -156,13 +156,22 @@ impl BotFolder {
         Some(CodeVersion { checksum: all.finalize(), files, newest })
     }
 
-    /// JavaScript with the name of a TypeScript file is build output, wherever the compiler has put it.
+    /// The built files that lie among the sources.
+    pub(super) fn compiled_files(&self) -> Vec<PathBuf> {
+        self.all_code(true).map(|(path, _)| path.clone()).collect()
+    }
+
     fn code_files(&self) -> impl Iterator<Item = (&PathBuf, &SeenFile)> {
+        self.all_code(false)
+    }
+
+    /// JavaScript with the name of a TypeScript file is build output, wherever the compiler has put it.
+    fn all_code(&self, is_built: bool) -> impl Iterator<Item = (&PathBuf, &SeenFile)> {
         let all = || self.files.iter().filter(|(_, file)| file.kind == FileKind::Code);
         let typed: BTreeSet<_> =
             all().filter_map(|it| names::stem(it.0, "ts mts cts tsx")).collect();
         all().filter(move |it| {
-            names::stem(it.0, "js mjs cjs jsx").is_none_or(|it| !typed.contains(it))
+            names::stem(it.0, "js mjs cjs jsx").is_some_and(|it| typed.contains(it)) == is_built
         })
     }
 
@@ -235,7 +244,7 @@ impl SeenFile {
 }
 
 /// Git may check the same text out with CRLF on one machine.
-fn checksum(path: &Path) -> u32 {
+pub(super) fn checksum(path: &Path) -> u32 {
     let mut text = fs::read(path).unwrap_or_default();
     text.retain(|byte| *byte != b'\r');
     crc32fast::hash(&text)

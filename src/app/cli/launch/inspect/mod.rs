@@ -4,12 +4,14 @@
 //!  the bot's folder ──▶ folder.rs ──┐
 //!  the scripts' reports ────────────┼──▶ HostFindings ──▶ the state ──▶ warnings at every node
 //!  a deploy that was repeated ──────┘
+//!  installed.rs, and `.env` ───────────▶ FolderSigns ───▶ the health reports ──▶ the same
 //! ```
 //!
 //! These are guesses, so they only warn. `names.rs` says which files are code, and which are data. `written.rs` says
 //! which of them the bot writes. `real_data.rs` is for the warning of `apolo dev`.
 
 mod folder;
+mod installed;
 mod names;
 #[cfg(feature = "simulator")]
 pub(super) mod real_data;
@@ -33,9 +35,11 @@ use tokio::{
 use super::{RunningReports, bot_folder};
 use crate::app::node::CopyHost;
 use crate::app::supervisor::Supervisor;
-use apolo_base::config::Config;
+use apolo_base::config::{Config, Environment, dot_env};
 use apolo_base::log::warn;
+use apolo_base::model::{FolderSigns, Token};
 use folder::BotFolder;
+use installed::BuiltCode;
 use written::WrittenFiles;
 
 /// The shortest pause between two scans.
@@ -53,11 +57,13 @@ pub(in crate::app::cli) struct Inspector {
     data_dir: PathBuf,
     /// The value of `--bot-moves`.
     moves: Option<bool>,
+    /// The token that a process of the bot would have found when the node started.
+    token: Option<Token>,
 }
 
 impl Inspector {
     pub(in crate::app::cli) fn new(config: &Config) -> Self {
-        Self { data_dir: config.data_dir.clone(), moves: config.bot_moves }
+        Self { data_dir: config.data_dir.clone(), moves: config.bot_moves, token: bots_token() }
     }
 
     pub(in crate::app::cli) async fn run(
@@ -67,6 +73,7 @@ impl Inspector {
         reports: RunningReports,
     ) -> Infallible {
         let mut folder = BotFolder::new(bot_folder().into(), self.data_dir.clone());
+        let (mut built, mut had_new_token) = (BuiltCode::default(), false);
         let (mut last_deploy, mut had_copy) = (host.copies().deploy, false);
         loop {
             let (copies, began) = (host.copies(), Instant::now());
@@ -75,21 +82,32 @@ impl Inspector {
             // The owner changes files before a deploy, and the new code may keep its data elsewhere.
             let is_deployed = std::mem::replace(&mut last_deploy, copies.deploy) != copies.deploy;
             let (running, is_alone) = (reports.clone(), host.is_alone());
-            let data_dir = self.data_dir.clone();
+            let (data_dir, token) = (self.data_dir.clone(), self.token.clone());
             let scan = move || {
+                let tokens = token.zip(bots_token());
+                let has_new_token = tokens.is_some_and(|(old, new)| old.expose() != new.expose());
+                let mut signs = FolderSigns { has_new_token, ..FolderSigns::default() };
                 if !is_alone {
                     folder.scan(has_run && !is_deployed, || WrittenFiles::find(&running));
+                    signs.built = built.scan(bot_folder(), folder.compiled_files());
+                    signs.packages = Some(installed::packages(bot_folder()));
                 }
                 if is_deployed {
                     folder.forget_changes();
                     warn_if_left_behind(&data_dir);
                 }
-                (folder, running.show_launcher())
+                ((folder, built), signs, running.show_launcher())
             };
-            let Ok((scanned, has_launcher)) = spawn_blocking(scan).await else {
+            let Ok((scanned, signs, has_launcher)) = spawn_blocking(scan).await else {
                 return pending().await;
             };
-            folder = scanned;
+            (folder, built) = scanned;
+            if !std::mem::replace(&mut had_new_token, signs.has_new_token) && had_new_token {
+                warn!(
+                    "the token in .env has changed: restart this node, which reads it only at its start"
+                );
+            }
+            supervisor.show_folder(signs);
             supervisor.findings.send_modify(|it| {
                 it.data_file = folder.data_file().filter(|_| self.moves.is_none() && !is_alone);
                 it.code = folder.code();
@@ -100,6 +118,10 @@ impl Inspector {
             let _ = timeout(pause, deploy).await;
         }
     }
+}
+
+fn bots_token() -> Option<Token> {
+    dot_env::token(&bot_folder().join(".env"), &Environment::of_process()).ok()
 }
 
 /// Keeps the data files among those that the bot writes. This blocks.

@@ -14,6 +14,7 @@ const GENERATED: &str = "min bundle d";
 
 const DATA: &str = "json jsonl ndjson db db3 sqlite sqlite3 db-wal db3-wal sqlite-wal sqlite3-wal duckdb nedb ldb \
                     mdb csv txt yaml yml xml ini dat pkl pickle";
+const SETTINGS: &str = "toml cfg conf properties";
 const NO_DATA: &str = "log logs out output error errors debug stdout stderr tmp temp lock pid";
 
 /// How often a file with `config` in its name must change. Its owner edits it too.
@@ -23,6 +24,8 @@ const CONFIG_CHANGES: u32 = 3;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum FileKind {
     Code,
+    /// A file that only its owner writes.
+    Settings,
     /// After so many changes, the bot counts as their cause.
     Data(u32),
 }
@@ -41,6 +44,9 @@ pub(super) fn kind_of(path: &Path) -> Option<FileKind> {
         let is_generated = stem.rsplit('.').next().is_some_and(|it| is_among(it, GENERATED));
         return (!is_generated).then_some(FileKind::Code);
     }
+    if is_among(extension, SETTINGS) {
+        return Some(FileKind::Settings);
+    }
     let mut words = path.split(|it: char| !it.is_alphabetic());
     let is_data =
         is_among(extension, DATA) && !words.any(|it| is_among(it, NO_DATA) || it.contains("cache"));
@@ -53,7 +59,7 @@ pub(super) fn kind_of_written(path: &Path, root: &Path) -> Option<FileKind> {
     let rest: PathBuf = path.iter().skip(shared).collect();
     let is_left_out =
         rest.iter().any(|it| it == ".next" || is_skipped(&it.to_string_lossy(), false));
-    kind_of(&rest).filter(|kind| *kind != FileKind::Code && !is_left_out)
+    kind_of(&rest).filter(|kind| matches!(kind, FileKind::Data(_)) && !is_left_out)
 }
 
 /// The name without its extension, if that is one of these.

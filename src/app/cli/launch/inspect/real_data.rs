@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde_json::Value;
+
 use super::{
     folder::BotFolder,
     names::{FileKind, is_among},
@@ -23,7 +25,7 @@ const PLACES: &str =
 
 /// Words in the paths of files that the bot only reads, or does not use.
 const NOT_STORED: &str = "example sample template compose license locale locales lang i18n requirements runtime \
-                          nodemon renovate workspace test tests docs";
+                          nodemon renovate workspace test tests docs cargo";
 
 /// A larger file holds no settings.
 const SETTINGS_BYTES_MAX: u64 = 64 * 1024;
@@ -48,9 +50,11 @@ pub(in crate::app::cli) fn real_data(
         if has_word(&name, NOT_STORED) || name.ends_with("-wal") {
             continue;
         }
-        if has_word(&name, "config settings")
+        if (kind == FileKind::Settings || has_word(&name, "config settings ini"))
             && bytes <= SETTINGS_BYTES_MAX
-            && fs::read_to_string(folder.join(&path)).is_ok_and(|it| has_address(&it))
+            && fs::read_to_string(folder.join(&path)).is_ok_and(|it| {
+                has_address(&it) || kind != FileKind::Code && sets_database(&name, &it)
+            })
         {
             databases.insert(format!("an address in {name}"));
         } else if kind == FileKind::Data(1) {
@@ -61,6 +65,40 @@ pub(in crate::app::cli) fn real_data(
         (!has_word(it, STORES), !has_word(it, "data storage"), it.matches('/').count())
     });
     [databases.into_iter().collect(), files]
+}
+
+/// Whether a file of settings names a database, such as by `host` in a section `mysql`.
+fn sets_database(file: &str, text: &str) -> bool {
+    if let Ok(json) = serde_json::from_str(text) {
+        return json_sets_database(file, &json);
+    }
+    // INI and TOML have sections in brackets. In YAML, a key without a value stands above its indented settings.
+    let (mut section, mut parent) = ("", "");
+    text.lines().filter(|it| !it.trim_start().starts_with(['#', ';'])).any(|line| {
+        if line.starts_with('[') {
+            section = line;
+        }
+        let Some((key, value)) = line.split_once(['=', ':']) else { return false };
+        let value = value.trim().trim_matches(['"', '\'']);
+        if value.is_empty() && line.trim_end().ends_with(':') {
+            parent = key;
+        } else if !line.starts_with(' ') {
+            parent = "";
+        }
+        names_database(&format!("{file} {section} {parent} {}", key.trim()), value)
+    })
+}
+
+/// serde_json limits the depth.
+fn json_sets_database(name: &str, json: &Value) -> bool {
+    match json {
+        Value::String(value) => names_database(name, value),
+        Value::Array(all) => all.iter().any(|it| json_sets_database(name, it)),
+        Value::Object(all) => {
+            all.iter().any(|(key, it)| json_sets_database(&format!("{name} {key}"), it))
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
 }
 
 fn names_database(name: &str, value: &str) -> bool {
@@ -137,6 +175,25 @@ mod tests {
             let (name, value) = line.split_once('=').unwrap();
 
             assert!(!names_database(name, value), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_databases_host_is_found_in_any_file_of_settings() {
+        for (name, text) in [
+            ("config.json", r#"{"prefix": "!", "STORE": {"host": "10.0.0.7", "port": 1}}"#),
+            ("bot.ini", "[bot]\nprefix = !\n[STORE]\nhost = 10.0.0.7"),
+            ("bot.toml", "# db = 'old'\n[STORE]\nhost = \"10.0.0.7\""),
+            ("config.yml", "STORE:\n  host: 10.0.0.7\nredis:\nurl: x"),
+        ] {
+            let found = |store: &str| {
+                let folder = TempDir::new().unwrap();
+                fs::write(folder.path().join(name), text.replace("STORE", store)).unwrap();
+                real_data(folder.path(), PathBuf::new(), &Environment::default())[0].clone()
+            };
+
+            assert_eq!(found("mysql"), [format!("an address in {name}")]);
+            assert_eq!(found("lavalink"), [""; 0], "{name}");
         }
     }
 

@@ -62,6 +62,7 @@ impl Launcher for BotCommand {
             Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
         });
         let mut group = ProcessGroup::start(process, reads_input, terminal, reports)?;
+        self.commits.note(group.id(), super::bot_folder());
         if let Some((capture, output)) = capture {
             group.output = capture.start(output, group.id(), shard.map(|it| it.index))?;
         }
@@ -70,6 +71,10 @@ impl Launcher for BotCommand {
 
     fn command(&self) -> Option<Vec<u8>> {
         Some(self.words.join(OsStr::new("\0")).into_encoded_bytes())
+    }
+
+    fn commit(&self, id: u32) -> Option<String> {
+        self.commits.of(id)
     }
 
     fn usage(&self, id: u32) -> Option<ProcessUsage> {

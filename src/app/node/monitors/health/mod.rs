@@ -9,6 +9,7 @@ mod absence;
 mod commands;
 mod crashes;
 mod delays;
+mod folders;
 mod losses;
 mod rounds;
 mod shards;
@@ -144,6 +145,12 @@ impl HealthMonitor {
                 copies.warnings.extend(warning.map(|it| format!("{} {it}", row.name())));
             }
         }
+        let folder_of = |id| match known.heard.get(&id) {
+            Some((at, signs)) => signs.folder.filter(|_| at.elapsed() < SILENT_FROM),
+            None => self.connections.folder().filter(|_| id == self.me),
+        };
+        let hosts = state.staying_hosts().filter_map(|(id, it)| Some((&*it.name, folder_of(id)?)));
+        folders::add_to(copies, &hosts.collect());
     }
 
     /// The answer to another node.
@@ -269,6 +276,7 @@ impl HealthMonitor {
             killed_in_deploy: self.connections.killed_in_deploy.load(Relaxed),
             shard_failure: known.failing_shards.reason.clone(),
             webhook: known.webhook.clone(),
+            folder: self.connections.folder(),
             ..NodeSigns::of_the_disk(&self.pulse)
         }
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{crashes::RestartCounts, losses::RecentLoss};
-use apolo_base::model::{CopyUsage, NodeId, whole_millis};
+use apolo_base::model::{CopyUsage, FolderSigns, NodeId, whole_millis};
 use apolo_consensus::store::Pulse;
 use apolo_discord::gateway::InteractionRow;
 use apolo_ports::proxy::WithheldCommands;
@@ -73,6 +73,8 @@ pub(super) struct NodeSigns {
     /// Its copies of the bot, each with its bot shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) copies: Vec<(Option<u32>, CopyUsage)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) folder: Option<FolderSigns>,
     /// What its shards have lately not got from Discord.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) losses: Vec<RecentLoss>,

@@ -1,0 +1,161 @@
+//! The requests to the node that runs in the bot's folder.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::channel::Reporter;
+use crate::app::cli::{
+    CommandFailure,
+    client::ApiClient,
+    configure::configure,
+    deploy::{self, DeployNews},
+    ship::{cluster::Cluster, protocol::Report},
+    stop,
+};
+use apolo_base::config::{ClientFlags, Config};
+use apolo_ports::api::{CopiesView, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText};
+
+/// Has a key for each node that `apolo ship` has drained.
+const NAMESPACE: &str = "apolo-ship";
+
+/// More nodes than a cluster has.
+const NOTES_MAX: usize = 1_000;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a node may lack its lease. An election takes less.
+const LEASE_WITHIN: Duration = Duration::from_secs(15);
+
+/// How long a dead machine's copy may take to move.
+const MOVES_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long the bot must stay alive after `apolo start`. A deploy's trial is as long.
+const TRIAL: Duration = Duration::from_secs(5);
+
+pub(super) struct OwnNode {
+    config: Config,
+    reporter: Reporter,
+}
+
+impl OwnNode {
+    pub(super) fn new(reporter: Reporter) -> Result<Self, CommandFailure> {
+        Ok(Self { config: configure(ClientFlags::default())?, reporter })
+    }
+
+    pub(super) fn usual_name(&self) -> String {
+        self.config.name.clone()
+    }
+
+    /// A node without a lease may not know where the bot runs.
+    pub(super) async fn look(&self) -> Result<Cluster, String> {
+        let late = Instant::now() + LEASE_WITHIN;
+        while Instant::now() < late {
+            let view = self.client()?.view().await.map_err(|it| it.message())?;
+            if view.lease {
+                return Ok(Cluster::of(view));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Err("its node has no lease; `apolo status` there says why".to_owned())
+    }
+
+    pub(super) async fn await_moves(&self, nodes: &[String]) -> Result<Cluster, String> {
+        let (late, mut has_told) = (Instant::now() + MOVES_WITHIN, false);
+        loop {
+            let cluster = self.look().await?;
+            let stuck = cluster.copies.iter().find(|it| it.is_lost || nodes.contains(&it.node));
+            let Some(copy) = stuck.filter(|_| Instant::now() < late) else { return Ok(cluster) };
+            if !std::mem::replace(&mut has_told, true) {
+                self.reporter.doing(format!("waiting for the bot to leave {}", copy.node)).await;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    pub(super) async fn deploy(&self) -> Result<(), String> {
+        self.reporter.doing("deploying").await;
+        let show = async |news| {
+            let line = match news {
+                // The other machines get the commit next.
+                DeployNews::Warning(it) if it.starts_with(CopiesView::CODE_DIFFERS) => {
+                    return Ok(());
+                }
+                DeployNews::Warning(warning) => format!("warning: {warning}"),
+                DeployNews::Line(line) => line.replace('\t', "    "),
+            };
+            self.reporter.send(Report::Output(line)).await;
+            Ok(())
+        };
+        deploy::follow(&self.client()?, show).await.map_err(|it| it.message())
+    }
+
+    pub(super) async fn stop(&self) -> Result<(), String> {
+        self.reporter.doing("stopping the bot").await;
+        let client = self.change(&["stop"]).await?;
+        stop::until_stopped(&client).await.map(drop).map_err(|it| it.message())
+    }
+
+    pub(super) async fn start(&self) -> Result<(), String> {
+        self.reporter.doing("starting the bot").await;
+        let client = self.change(&["start"]).await?;
+        stop::until_started(&client).await.map_err(|it| it.message())?;
+        let ready = self.look().await?;
+        sleep(TRIAL).await;
+        if self.look().await?.has_started_since(&ready) {
+            return Err("the bot has ended soon after its start; `apolo logs` shows why".to_owned());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drain(&self, node: &str) -> Result<(), String> {
+        let cluster = self.look().await?;
+        if cluster.has_copy_on(node) {
+            let text = format!(
+                "{node} is not drained, because the bot runs there and would leave its files"
+            );
+            self.reporter.doing(text).await;
+        } else if cluster.members.iter().any(|it| it.name == node && !it.stays_drained) {
+            self.reporter.doing(format!("draining {node}, until it has the code")).await;
+            // The note comes first, so that no drain is forgotten.
+            let (key, value) = (node.to_owned(), KvText::Text("drained".to_owned()));
+            let note = KvAsk::Put { key, value, ttl_ms: None, expected: Expected::Anything };
+            self.ask::<KvDone>(note).await?;
+            self.change(&["drain", node]).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn undrain(&self, except: &[String]) -> Result<(), String> {
+        let cluster = self.look().await?;
+        let list =
+            KvAsk::List { prefix: String::new(), after: None, most: NOTES_MAX, local: false };
+        for KvRow { key, .. } in self.ask::<Vec<KvRow>>(list).await? {
+            if except.contains(&key) {
+                continue;
+            }
+            if cluster.members.iter().any(|it| it.name == key) {
+                self.reporter.doing(format!("undraining {key}")).await;
+                self.change(&["undrain", &key]).await?;
+            }
+            self.ask::<KvDone>(KvAsk::Delete { key, expected: Expected::Anything }).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask<T: serde::de::DeserializeOwned>(&self, ask: KvAsk) -> Result<T, String> {
+        let request = KvRequest { namespace: NAMESPACE.to_owned(), ask };
+        self.client()?.post(&["kv"], &request).await.map_err(|it| it.message())
+    }
+
+    async fn change(&self, path: &[&str]) -> Result<ApiClient, String> {
+        let client = self.client()?;
+        client.change(path).await.map_err(|it| it.message())?;
+        Ok(client)
+    }
+
+    /// Never an `apolo dev` that runs in the same folder.
+    fn client(&self) -> Result<ApiClient, String> {
+        ApiClient::exactly(&self.config).map_err(|it| it.message())
+    }
+}

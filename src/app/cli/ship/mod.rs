@@ -1,0 +1,129 @@
+//! `apolo ship`: brings a commit to every machine, and goes back if it fails.
+//!
+//! ```text
+//!  plan ──▶ link ── ssh, JSON lines ──▶ machine ──▶ git, the build, the node's socket
+//! ```
+//!
+//! Promises:
+//!
+//! - No idle machine is changed before the commit has passed its trial.
+//! - After a failure, the changed machines return to the last commit that passed. They do so by themselves if the
+//!   connection breaks.
+//! - A machine that lacks the commit is drained, unless it has a copy of the bot.
+//! - Untracked files and local edits stay. Only lock files are reset.
+//!
+//! The nodes never choose or fetch code: all of this needs a login on the machine.
+
+mod address;
+mod cluster;
+mod link;
+mod machine;
+mod memory;
+mod plan;
+mod protocol;
+
+use std::time::Duration;
+
+use super::{CommandFailure, configure::warn, output::say};
+use address::MachineAddress;
+use link::Links;
+use plan::{Order, Outcome, Target};
+use protocol::{BuildSettings, Revision};
+
+/// The exit status if the commit runs, but some machines lack it.
+const INCOMPLETE: u8 = 2;
+
+/// A longer `--timeout` is a mistake.
+const TIMEOUT_SECONDS_MAX: u64 = 24 * 60 * 60;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "\
+Each machine needs a git clone of the bot, in which its node runs. The commit is
+first built and deployed where the bot runs, and then built on the others. If it
+fails, the changed machines go back. A machine that lacks it is drained.
+
+In a git folder, --build and the machines are remembered for the next time.
+
+Examples:
+  apolo ship --build 'npm ci' node-1:/srv/bot node-2:/srv/bot node-3:/srv/bot
+  apolo ship                 the same again, with the newest commit
+  apolo ship --ref v1.4.2
+  apolo ship --rollback
+
+Exit status: 0 every machine has the commit, 1 it was not deployed, 2 it runs
+but the named machines lack it, 64 wrong arguments.")]
+pub(super) struct Arguments {
+    /// A machine that ssh reaches, and the bot's folder there [default: the current folder]
+    #[arg(value_name = "[USER@]HOST:FOLDER")]
+    machines: Vec<MachineAddress>,
+    /// A branch of origin, a tag or a commit [default: the upstream branch]
+    #[arg(long = "ref", value_name = "REF", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Return to the commit that passed before
+    #[arg(long, conflicts_with = "name")]
+    rollback: bool,
+    /// Run this with sh -c after each checkout, also on the way back
+    #[arg(long, value_name = "COMMAND")]
+    build: Option<String>,
+    /// Stop the bot before the first build, and start it afterwards
+    #[arg(long)]
+    stop: bool,
+    /// Time limit of each fetch and build
+    #[arg(long, value_name = "SECONDS", default_value_t = 900, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
+    timeout: u64,
+    /// Carry out the steps that arrive on stdin: for `apolo ship` on another machine
+    #[arg(long, hide = true, exclusive = true)]
+    steps: bool,
+}
+
+pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+    if arguments.steps {
+        return Box::pin(machine::serve()).await;
+    }
+    let Arguments { machines, name, rollback, build, stop, timeout, .. } = arguments;
+    let given = memory::Choices { machines, build };
+    let memory::Choices { machines, build } = given.or_remembered().await?;
+    let settings =
+        BuildSettings { command: build.unwrap_or_default(), limit: Duration::from_secs(timeout) };
+    let target = match name {
+        _ if rollback => Target::Rollback,
+        Some(name) => Target::Revision(Revision::Named(name)),
+        None => Target::Revision(Revision::Upstream),
+    };
+    let mut links = Links::new(machines, settings);
+    let labels = links.labels();
+    let shipped = async {
+        let prepared = plan::prepare(&mut links, labels, Order { target, stops: stop }).await?;
+        // Only now, so that a mistyped folder does not replace the right one.
+        given.remember().await.unwrap_or_else(|why| warn(&why));
+        Ok(prepared.ship().await)
+    };
+    let outcome: Result<_, String> = Box::pin(shipped).await;
+    links.close().await;
+    report(outcome.map_err(|why| CommandFailure::failed(format!("nothing was changed: {why}")))?)
+}
+
+fn report(outcome: Outcome) -> Result<(), CommandFailure> {
+    match outcome {
+        Outcome::Shipped { commit, lacking } if lacking.is_empty() => {
+            say(format_args!("shipped: every machine has {commit}"))
+        }
+        Outcome::Shipped { commit, lacking } => {
+            let text = format!("{commit} has passed, but is missing on {}", lacking.join(", "));
+            Err(CommandFailure::failed(text)
+                .help("Fix the cause, and run the same command again, with all machines that can run the bot.")
+                .with_status(INCOMPLETE))
+        }
+        Outcome::Failed { commit, why, broken } => {
+            let failure = CommandFailure::failed(format!("{commit} was not deployed: {why}"));
+            Err(if broken.is_empty() {
+                failure.help("The changed machines are back at the last commit that passed.")
+            } else {
+                failure.help(format!(
+                    "The bot may not work on {}. A machine that is only cut off goes back by itself. Otherwise fix the cause, and ship a commit that works.",
+                    broken.join(", ")
+                ))
+            })
+        }
+    }
+}

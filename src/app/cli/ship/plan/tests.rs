@@ -1,0 +1,271 @@
+use futures_util::FutureExt as _;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::app::cli::ship::cluster::{Member, PlacedCopy};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// What happens when a step, such as `b Try`, comes for the first time.
+#[derive(Clone, Copy)]
+enum Mishap {
+    Fails,
+    /// Only the connection breaks.
+    Breaks,
+    /// The machine is gone for good, and its copy moves to the first one.
+    Dies,
+    MovesTo(&'static str),
+}
+
+/// Three machines that have commit 1, and had commit 0 before. Their origin has commit 2.
+struct Fake {
+    cluster: Cluster,
+    codes: [FolderCode; 3],
+    mishaps: Vec<(&'static str, Mishap)>,
+    dead: Option<usize>,
+    /// The steps that change something.
+    steps: Vec<String>,
+}
+
+fn commit(number: u8) -> Commit {
+    number.to_string().repeat(40).try_into().unwrap()
+}
+
+fn code(passed: Commit, previous: Option<Commit>) -> FolderCode {
+    FolderCode { head: passed.clone(), passed, previous, is_finished: true }
+}
+
+fn copy(node: &str) -> PlacedCopy {
+    PlacedCopy { node: node.to_owned(), ..PlacedCopy::default() }
+}
+
+fn shipped(number: u8, lacking: &[&str]) -> Result<Outcome, String> {
+    let lacking = lacking.iter().map(ToString::to_string).collect();
+    Ok(Outcome::Shipped { commit: commit(number), lacking })
+}
+
+fn broken(outcome: Result<Outcome, String>) -> Vec<String> {
+    let Ok(Outcome::Failed { broken, .. }) = outcome else { panic!("{outcome:?}") };
+    broken
+}
+
+impl Fake {
+    /// The bot runs on `b`.
+    fn new(mishaps: &[(&'static str, Mishap)]) -> Self {
+        let member = |name: &str| Member {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            is_host: true,
+            ..Member::default()
+        };
+        let (members, copies) = (NAMES.map(member).into(), vec![copy("b")]);
+        Self {
+            cluster: Cluster { members, copies, ..Cluster::default() },
+            codes: NAMES.map(|_| code(commit(1), Some(commit(0)))),
+            mishaps: mishaps.into(),
+            dead: None,
+            steps: Vec::new(),
+        }
+    }
+
+    fn ship(&mut self) -> Result<Outcome, String> {
+        self.run(Target::Revision(Revision::Upstream), false)
+    }
+
+    fn run(&mut self, target: Target, stops: bool) -> Result<Outcome, String> {
+        self.steps.clear();
+        let labels = NAMES.map(str::to_owned).into();
+        let run = async { Ok(prepare(self, labels, Order { target, stops }).await?.ship().await) };
+        run.now_or_never().unwrap()
+    }
+}
+
+impl Machines for Fake {
+    async fn ask(&mut self, nth: usize, step: Step) -> Result<Value, StepError> {
+        if self.dead == Some(nth) {
+            return Err(StepError::Unreachable("dead".to_owned()));
+        }
+        let verb: String =
+            format!("{step:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        let name = format!("{} {verb}", NAMES[nth]);
+        match &step {
+            Step::Drain(node) => self.steps.push(format!("Drain {node}")),
+            Step::Deploy | Step::Start => self.steps.push(verb),
+            Step::Try(..) | Step::Update(_) | Step::GoBack(_) => self.steps.push(name.clone()),
+            _ => {}
+        }
+        self.cluster.deploy += u32::from(step == Step::Deploy);
+        let found = self.mishaps.iter().position(|it| it.0 == name);
+        match found.map(|at| self.mishaps.remove(at).1) {
+            Some(Mishap::Fails) => return Err(StepError::Failed("no".to_owned())),
+            Some(Mishap::Breaks) => return Err(StepError::Unreachable("cut".to_owned())),
+            Some(Mishap::Dies) => {
+                self.dead = Some(nth);
+                self.cluster
+                    .copies
+                    .iter_mut()
+                    .filter(|it| it.node == NAMES[nth])
+                    .for_each(|it| *it = copy("a"));
+                return Err(StepError::Unreachable("dead".to_owned()));
+            }
+            Some(Mishap::MovesTo(node)) => self.cluster.copies = vec![copy(node)],
+            None => {}
+        }
+        let cluster = Cluster { own_id: NAMES[nth].to_owned(), ..self.cluster.clone() };
+        Ok(match step {
+            Step::Open { .. } => {
+                let code = self.codes[nth].clone();
+                json!(Opened { code, usual_name: String::new(), cluster: Ok(cluster) })
+            }
+            Step::Look | Step::AwaitMoves(_) => json!(cluster),
+            Step::Fetch(Revision::Exactly(commit)) => json!(commit),
+            Step::Fetch(_) => json!(commit(2)),
+            Step::Update(Release { commit, previous }) => {
+                self.codes[nth] = code(commit, previous);
+                json!(!self.steps.contains(&format!("{} Try", NAMES[nth])))
+            }
+            _ => Value::Null,
+        })
+    }
+
+    fn warn(&mut self, _warning: &str) {}
+}
+
+#[test]
+fn idle_machines_follow_the_trial_and_a_repeated_run_does_nothing() {
+    let mut fake = Fake::new(&[]);
+
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    assert_eq!(fake.steps, ["b Try", "Deploy", "b Update", "a Update", "c Update"]);
+
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    assert_eq!(fake.steps, [""; 0]);
+}
+
+#[test]
+fn a_failure_goes_back_and_deploys_again_only_if_a_process_was_tried() {
+    for (failing, steps) in [
+        ("b Try", &["b Try", "b GoBack"][..]),
+        ("b Deploy", &["b Try", "Deploy", "b GoBack", "Deploy"]),
+    ] {
+        let mut fake = Fake::new(&[(failing, Mishap::Fails)]);
+
+        assert_eq!(broken(fake.ship()), [""; 0]);
+        assert_eq!(fake.steps, steps);
+    }
+}
+
+#[test]
+fn a_folder_that_cannot_go_back_is_not_deployed() {
+    let mut fake = Fake::new(&[("b Deploy", Mishap::Fails), ("b GoBack", Mishap::Fails)]);
+
+    assert_eq!(broken(fake.ship()), ["b"]);
+    assert_eq!(fake.steps, ["b Try", "Deploy", "b GoBack", "Drain b"]);
+}
+
+#[test]
+fn a_bot_that_moves_during_the_trial_fails_it() {
+    for moment in ["b Try", "b Deploy"] {
+        let mut fake = Fake::new(&[(moment, Mishap::MovesTo("c"))]);
+
+        assert_eq!(broken(fake.ship()), [""; 0]);
+        assert!(!fake.steps.iter().any(|it| it.ends_with("Update")), "{:?}", fake.steps);
+    }
+}
+
+#[test]
+fn a_bot_that_moves_after_the_trial_is_deployed_again() {
+    let mut fake = Fake::new(&[("a Update", Mishap::MovesTo("c"))]);
+
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    assert_eq!(fake.steps[3..], ["a Update", "c Update", "Deploy"]);
+}
+
+#[test]
+fn a_process_that_is_older_than_its_finished_folder_is_deployed() {
+    let mut fake = Fake::new(&[]);
+    fake.codes = NAMES.map(|_| code(commit(2), None));
+    fake.cluster.copies[0].commit = Some(commit(1));
+
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    assert_eq!(fake.steps, ["Deploy"]);
+}
+
+#[test]
+fn a_machine_that_is_off_or_fails_its_build_is_named_and_drained() {
+    for mishap in
+        [("a Open", Mishap::Dies), ("a Update", Mishap::Dies), ("a Update", Mishap::Fails)]
+    {
+        let mut fake = Fake::new(&[mishap]);
+
+        assert_eq!(fake.ship(), shipped(2, &["a"]));
+        assert!(
+            fake.steps.ends_with(&["c Update", "Drain a"].map(str::to_owned)),
+            "{:?}",
+            fake.steps
+        );
+    }
+}
+
+#[test]
+fn a_machine_that_dies_in_its_trial_is_drained_and_no_other_is_changed() {
+    let mut fake = Fake::new(&[("b Try", Mishap::Dies)]);
+
+    assert_eq!(broken(fake.ship()), ["b"]);
+    assert_eq!(fake.steps, ["b Try", "Drain b"]);
+}
+
+#[test]
+fn a_broken_connection_is_opened_again_to_go_back_or_to_finish() {
+    let mut fake = Fake::new(&[("b Try", Mishap::Breaks)]);
+    assert_eq!(broken(fake.ship()), [""; 0]);
+    assert_eq!(fake.steps, ["b Try", "b GoBack"]);
+
+    assert_eq!(Fake::new(&[("c Update", Mishap::Breaks)]).ship(), shipped(2, &[]));
+}
+
+#[test]
+fn nothing_changes_unless_the_bots_machine_answers_and_all_that_answer_can_ship() {
+    for mishap in
+        [("b Open", Mishap::Breaks), ("c Open", Mishap::Fails), ("b Fetch", Mishap::Fails)]
+    {
+        let mut fake = Fake::new(&[mishap]);
+
+        assert!(fake.ship().is_err(), "{}", mishap.0);
+        assert_eq!(fake.steps, [""; 0]);
+    }
+}
+
+#[test]
+fn all_machines_with_a_copy_take_part_in_the_trial_and_go_back() {
+    let mut fake = Fake::new(&[("c Try", Mishap::Fails)]);
+    fake.cluster.copies.push(copy("c"));
+
+    assert_eq!(broken(fake.ship()), [""; 0]);
+    assert_eq!(fake.steps, ["b Try", "c Try", "b GoBack", "c GoBack"]);
+}
+
+#[test]
+fn a_repeated_rollback_stays_at_its_commit_also_on_a_machine_that_has_missed_it() {
+    let mut fake = Fake::new(&[]);
+    fake.codes[2] = code(commit(0), None);
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    fake.cluster.copies = vec![copy("c")];
+
+    for _ in 0..2 {
+        assert_eq!(fake.run(Target::Rollback, false), shipped(1, &[]));
+    }
+}
+
+#[test]
+fn after_a_failure_the_bot_is_started_unless_its_owner_had_stopped_it() {
+    for (was_stopped, steps) in
+        [(false, &["b Try", "b GoBack", "Start"][..]), (true, &["b Try", "b GoBack"])]
+    {
+        let mut fake = Fake::new(&[("b Try", Mishap::Fails)]);
+        fake.cluster.is_stopped = was_stopped;
+
+        assert_eq!(broken(fake.run(Target::Revision(Revision::Upstream), true)), [""; 0]);
+        assert_eq!(fake.steps, steps);
+    }
+}

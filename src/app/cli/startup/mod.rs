@@ -1,0 +1,197 @@
+//! `apolo startup`: prints a systemd unit for a line of `apolo run` or `apolo join`. It changes nothing itself.
+//!
+//! Every user may read a unit, so it gets no secret, and no variable of the shell but `PATH`.
+
+mod unit;
+
+use std::{
+    env, fs,
+    io::{self, Write as _},
+    path::{self, Path},
+    process::Command,
+};
+
+use clap::FromArgMatches as _;
+use rustix::process::geteuid;
+
+use super::{
+    CommandFailure,
+    configure::{configure, warn},
+    definition,
+    failure::USAGE,
+    launch::bot_folder,
+    output::say_bytes,
+    tips,
+};
+use apolo_base::config::{Config, Environment, NodeFlags, Origin, SECRETS, SETTINGS, dot_env};
+use apolo_base::model::{Token, escaped_lines};
+use unit::{Unit, is_plain};
+
+const EXAMPLE: &str = "For example: apolo startup run -- npm start";
+
+const UNITS: &str = "/etc/systemd/system";
+
+/// A shorter token is one for tests, and may be part of any word.
+const SECRET_BYTES_MIN: usize = 12;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "\
+Run this as the bot's user, in the bot's folder, without sudo. The unit gets this
+user, folder and PATH, but no other variable and no secret. It goes to stdout,
+and the commands that install it go to stderr.
+
+Examples:
+  apolo startup run -- npm start
+  apolo startup join node-1 node-2 node-3 --expect 3 --ca-dir ./ca -- npm start")]
+pub(super) struct Arguments {
+    /// Your line of `apolo run` or `apolo join`, without the word apolo
+    #[arg(value_name = "LINE", required = true, trailing_var_arg = true)]
+    line: Vec<String>,
+}
+
+pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
+    let config = read_line(&line)?;
+    let environment = Environment::of_process();
+    let written = dot_env::token(Path::new(".env"), &Environment::default()).ok();
+    refuse_secrets(&line, [&config.token, &config.api_token, &config.bot_token, &written])?;
+    let unit = Unit {
+        user: user(),
+        folder: text_of("folder", path::absolute(bot_folder()))?,
+        path: environment.raw("PATH").map(|it| it.to_string_lossy().into_owned()),
+        program: text_of("program", env::current_exe())?,
+        arguments: line,
+    };
+    say_bytes(unit.text().as_bytes())?;
+    let in_shell =
+        config.token.clone().or_else(|| dot_env::token(Path::new(".env"), &environment).ok());
+    let warnings = [
+        token_warning(in_shell, written.as_ref()),
+        settings_warning(&config, &environment),
+        place_warning(&unit),
+    ];
+    warnings.iter().flatten().for_each(|it| warn(it));
+    if geteuid().is_root() && environment.raw("SUDO_USER").is_some() {
+        warn("the bot would run as root; for your own user and PATH, leave out sudo");
+    }
+    let _ = io::stderr().write_all(escaped_lines(&instructions(&unit)).as_bytes());
+    Ok(())
+}
+
+/// A wrong line fails now, instead of at the next boot.
+fn read_line(line: &[String]) -> Result<Config, CommandFailure> {
+    let Some(name) = line.first().filter(|it| ["run", "join"].contains(&it.as_str())) else {
+        return Err(CommandFailure::usage("the line must begin with `run` or `join`").help(EXAMPLE));
+    };
+    let words = ["apolo"].into_iter().chain(line.iter().map(String::as_str));
+    let refuse = |error| {
+        let _ = tips::add_to(error, Some(name)).print();
+        CommandFailure::silent(USAGE)
+    };
+    let matches = definition().try_get_matches_from(words).map_err(refuse)?;
+    let own = matches.subcommand_matches(name).expect("the line begins with this command");
+    // Such a node would not read `.env`.
+    if name == "run" && !own.contains_id("command") {
+        return Err(CommandFailure::usage("the line has no command for the bot").help(EXAMPLE));
+    }
+    configure(NodeFlags::from_arg_matches(own).map_err(refuse)?)
+}
+
+fn refuse_secrets(line: &[String], known: [&Option<Token>; 4]) -> Result<(), CommandFailure> {
+    let known = known.into_iter().flatten().map(Token::expose);
+    let known: Vec<_> = known.filter(|it| it.len() >= SECRET_BYTES_MIN).collect();
+    let has_secret = |word: &String| {
+        known.iter().any(|it| word.contains(it))
+            || word.split(['=', ' ', '"', '\'']).any(dot_env::is_real)
+    };
+    if line.iter().any(has_secret) {
+        return Err(CommandFailure::usage("the line has a token, and every user may read a unit")
+            .help("Put the token into the file .env."));
+    }
+    Ok(())
+}
+
+/// systemd also takes the number of a user.
+fn user() -> String {
+    let output = Command::new("id").arg("-un").output().ok().filter(|it| it.status.success());
+    let name = output.and_then(|it| String::from_utf8(it.stdout).ok());
+    name.map_or_else(|| geteuid().as_raw().to_string(), |it| it.trim().to_owned())
+}
+
+fn text_of(what: &str, path: io::Result<path::PathBuf>) -> Result<String, CommandFailure> {
+    let path =
+        path.map_err(|error| CommandFailure::failed(format!("can't find the {what}: {error}")))?;
+    let text = path.to_str().filter(|it| !it.contains(char::is_control)).map(str::to_owned);
+    text.ok_or_else(|| {
+        CommandFailure::failed(format!("a unit can't name the {what} {}", path.display()))
+            .help("Rename it, so that its path is UTF-8 without control characters.")
+    })
+}
+
+fn token_warning(in_shell: Option<Token>, written: Option<&Token>) -> Option<String> {
+    let problem = match (in_shell, written) {
+        (Some(one), Some(other)) if one.expose() != other.expose() => {
+            "this shell has another token than .env, and the service will use that of .env"
+        }
+        (Some(_), None) => {
+            "the token is only in this shell, and the unit has no secret: write DISCORD_TOKEN=… into .env"
+        }
+        (None, None) => "the service will find no token: write DISCORD_TOKEN=… into .env",
+        (_, Some(_)) => return None,
+    };
+    Some(problem.to_owned())
+}
+
+fn settings_warning(config: &Config, shell: &Environment) -> Option<String> {
+    let secrets = SECRETS.into_iter().filter(|it| *it != "DISCORD_TOKEN");
+    let keys = SETTINGS.iter().map(|it| it.key).chain(secrets);
+    let variable = |key| match config.origin(key) {
+        Origin::Environment(variable) | Origin::SecretFile { variable, .. } => Some(variable),
+        Origin::Flag(_) | Origin::File { .. } | Origin::Host | Origin::Default => None,
+    };
+    let file = shell.raw("APOLO_CONFIG").map(|_| "APOLO_CONFIG".to_owned());
+    let names = keys.filter_map(variable).chain(file).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("the service will not see {names} from this shell: use flags, or add variables with `systemctl edit`")
+    })
+}
+
+/// The unit has `PrivateTmp` and `ProtectSystem`.
+fn place_warning(Unit { folder, program, .. }: &Unit) -> Option<String> {
+    let is_in =
+        |path: &str, places: [&str; 2]| places.iter().any(|it| Path::new(path).starts_with(it));
+    if let Some(path) = [folder, program].into_iter().find(|it| is_in(it, ["/tmp", "/var/tmp"])) {
+        return Some(format!(
+            "the service has temporary folders of its own, and will not find {path}"
+        ));
+    }
+    if is_in(folder, ["/usr", "/etc"]) {
+        return Some(format!(
+            "the service may not write to {folder}: move the bot, for example to /srv"
+        ));
+    }
+    Path::new(program).starts_with(Path::new(folder).join("node_modules")).then(|| {
+        "the bot's next `npm ci` may remove this apolo: install it with `npm install --global`"
+            .to_owned()
+    })
+}
+
+fn instructions(unit: &Unit) -> String {
+    let name = unit.name(|name| fs::read_to_string(format!("{UNITS}/{name}.service")).ok());
+    let sudo = if geteuid().is_root() { "" } else { "sudo " };
+    let quoted = |word: String| {
+        if is_plain(&word) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    };
+    let again: Vec<_> =
+        env::args_os().map(|it| quoted(it.to_string_lossy().into_owned())).collect();
+    format!(
+        "
+If the node runs already, stop it. Then install the service, and start it now and at every boot:
+
+  {} 2>/dev/null | {sudo}tee {UNITS}/{name}.service >/dev/null
+  {sudo}systemctl daemon-reload && {sudo}systemctl enable --now {name}
+
+If it does not start, `journalctl -u {name}` says why.
+",
+        again.join(" ")
+    )
+}
