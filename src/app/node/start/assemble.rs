@@ -18,6 +18,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
+    bot_links::BotLinks,
     discord::DiscordApi,
     member::ClusterMember,
     paths, presence,
@@ -39,7 +40,6 @@ use crate::app::node::{
     },
     consumers::{self, BotPort},
     endpoint::Endpoints,
-    intents::LearnedIntents,
     monitors::{
         cluster_time::ClusterTime,
         groups::{self, OwnGroups},
@@ -49,7 +49,7 @@ use crate::app::node::{
     stop,
     threads::Threads,
 };
-use apolo_base::config::{Config, host_name};
+use apolo_base::config::Config;
 use apolo_base::log::warn;
 use apolo_base::model::{ShardId, ShardTotal, Token};
 use apolo_base::telemetry::Metrics;
@@ -57,20 +57,16 @@ use apolo_base::vital::vital;
 use apolo_consensus::cluster::Waiting;
 use apolo_consensus::promises::Voter;
 use apolo_consensus::raft::RaftHandle;
-use apolo_consensus::state::{Command, State};
+use apolo_consensus::state::Command;
 use apolo_discord::gateway::{self, Hosts, IdentifyProfile, Intents};
 use apolo_discord::guilds::Guilds;
-use apolo_ports::api;
-use apolo_ports::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
+use apolo_ports::consumer::Consumers;
 use apolo_ports::http;
 use apolo_ports::paths::Paths;
-use apolo_ports::proxy;
-use apolo_ports::relay::{Relay, RelayOptions};
 use apolo_services::ipc::{Handlers, Ipc};
 use apolo_services::jobs::{self, Jobs, Workers};
 use apolo_services::kv::Kv;
 use apolo_shards::agent::{self, Agent, ShardRegistry, TokenStanding};
-use apolo_shards::backlog::Backlogs;
 use apolo_shards::bot::DynBot;
 use apolo_shards::control::{self, AdminServer, LeaderLoop};
 use apolo_shards::identify::ClusterPermits;
@@ -111,18 +107,6 @@ struct DiscordAccess {
     gateway: gateway::GatewayOptions,
     permits: ClusterPermits,
     token: TokenStanding,
-}
-
-/// What links the node's shards to bots in other processes.
-struct BotLinks {
-    relay: Option<Relay>,
-    intents: Option<LearnedIntents>,
-}
-
-impl BotLinks {
-    fn backlogs(&self) -> Option<Backlogs> {
-        self.relay.as_ref().map(|relay| relay.backlogs().clone())
-    }
 }
 
 /// What a node shares with its view, so that it can be drained and told to leave.
@@ -168,11 +152,7 @@ impl Parts {
         // 3. Start what the shards use, and build their agent.
         let (services, committing) = self.start_services(&member, &discord, &stop.rest);
         paths::start(&self, &member, &services, &gateway_url, heard_reach, &stop.rest);
-        let (resharder, connections) = (&services.resharder, self.endpoints.supervised.clone());
-        let links = BotLinks {
-            relay: self.start_relay(&member, &services, &stop.rest),
-            intents: LearnedIntents::follow(&self.config, resharder, connections, &stop.rest),
-        };
+        let links = self.start_bot_links(&member, &services, &stop.rest);
         let agent = self.agent(&member, access, voter, handles.reports, &services, &links);
         // 4. Open the node to operators and bots.
         let admin = AdminHandles {
@@ -185,9 +165,13 @@ impl Parts {
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
         self.let_bots_in(&member, bot_token, &services, links);
         // 5. Start the node's tasks.
-        let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let upkeep =
-            self.start_background_tasks(&member, join(committing, asking).map(drop), &stop.rest);
+        let group_reports =
+            groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
+        let upkeep = self.start_background_tasks(
+            &member,
+            join(committing, group_reports).map(drop),
+            &stop.rest,
+        );
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
@@ -371,20 +355,20 @@ impl Parts {
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
         let (raft, stop) = (member.raft.clone(), || stop.clone());
-        let telling = story::record_timeline(
+        let timeline = story::record_timeline(
             raft.clone(),
             self.startup_status.told(),
             self.config.profile,
             stop(),
         );
-        let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
+        let shard_target = target::watch(raft, member.me, self.config.shards_per_pod, stop());
         let committing = AbortOnDropHandle::new(
             self.threads.spawn(vital("the task that commits keys and jobs", committing)),
         );
         let upkeep = upkeep(self.metrics.clone(), self.config.data_dir.clone(), stop());
         tokio::spawn(vital(
             "the background task",
-            join4(upkeep, over, committing, telling).map(drop),
+            join4(upkeep, shard_target, committing, timeline).map(drop),
         ))
     }
 
@@ -399,110 +383,24 @@ impl Parts {
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.
         let shown = Arc::downgrade(&self.startup_status);
-        let look = move || {
+        let own_status = move || {
             shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
         };
         let (groups, output) = (self.own_groups(), self.endpoints.output.clone());
-        peer_status::serve(&member.transport, registry, groups, gateway, health, output, look);
+        peer_status::serve(
+            &member.transport,
+            registry,
+            groups,
+            gateway,
+            health,
+            output,
+            own_status,
+        );
     }
 
     fn own_groups(&self) -> OwnGroups {
         let has_port = self.endpoints.bot_port.is_some() || self.endpoints.per_node.is_some();
         OwnGroups(self.consumers.clone().filter(|_| has_port))
-    }
-
-    /// Lets bots connect, through apolo's own protocol and through Discord's.
-    fn let_bots_in(
-        &self,
-        member: &ClusterMember,
-        token: Option<Token>,
-        services: &Services,
-        BotLinks { relay, intents }: BotLinks,
-    ) {
-        let states = || member.raft.states();
-        if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
-            port.open(&self.config, self.hub(port, token, services, states()));
-        }
-        let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
-        let presence = self.config.presence.as_ref().and_then(presence::json);
-        let gateway = proxy::GatewayPort {
-            relay,
-            lookup: services.queries.lookup.clone(),
-            messages: services.queries.messages.clone(),
-            interactions: self.endpoints.rest.interactions.clone(),
-            lease: member.lease.clone(),
-            token: self.token.clone(),
-            held: self.endpoints.rest.held.clone(),
-            ending: self.endpoints.ending.clone(),
-            supervised: self.endpoints.supervised.clone(),
-            loading_at: Default::default(),
-            runs_bot: self.config.runs_bot,
-            has_spares: self.config.spares,
-            presence: presence.clone(),
-            machine: host_name(),
-            verdicts: intents.map(|it| it.verdicts),
-        };
-        let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
-        let states = (states(), member.raft.restored_state());
-        let per_node = proxy::Hub::new(
-            group,
-            services.registry.clone(),
-            states,
-            member.me,
-            self.token.clone(),
-            self.endpoints.rest.interactions.clock().clone(),
-        );
-        self.endpoints.open(gateway, per_node.with_presence(presence));
-    }
-
-    /// Starts the relay, if the node passes its events on to other processes. It runs until `stop`. A node needs it
-    /// even without a gateway port, because processes at other nodes get the events of its shards.
-    fn start_relay(
-        &self,
-        member: &ClusterMember,
-        Services { registry, paths, .. }: &Services,
-        stop: &CancellationToken,
-    ) -> Option<Relay> {
-        let relay = Relay::new(RelayOptions {
-            groups: self.consumers.as_ref()?.all_groups().clone(),
-            boot: member.boot,
-            raft: member.raft.clone(),
-            transport: member.transport.clone(),
-            registry: registry.clone(),
-            paths: paths.clone(),
-            backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
-            stop: stop.clone(),
-        });
-        relay.backlogs().keep_for(self.config.backlog_time);
-        relay.backlogs().follow_answers(self.endpoints.rest.interactions.clone());
-        if !self.config.repeats {
-            relay.forbid_repeats(&self.config.data_dir);
-        }
-        if let Some(held) = self.endpoints.rest.held.clone() {
-            relay.backlogs().hold_commands(held);
-        }
-        tokio::spawn(vital("the relay", relay.clone().run()));
-        Some(relay)
-    }
-
-    /// Builds the hub through which consumers reach the node's services.
-    fn hub(
-        &self,
-        port: &BotPort,
-        token: Token,
-        Services { registry, ipc, jobs, .. }: &Services,
-        states: watch::Receiver<Arc<State>>,
-    ) -> ConsumerHub {
-        ConsumerHub {
-            consumers: port.consumers.clone(),
-            ipc: ipc.clone(),
-            jobs: jobs.clone(),
-            registry: registry.clone(),
-            source: Arc::clone(&self.startup_status) as Arc<dyn api::Source>,
-            states,
-            handlers: self.handlers.clone(),
-            token,
-        }
     }
 
     /// The copies of the shards' guilds, if the bot wants them.

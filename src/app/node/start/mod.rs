@@ -9,6 +9,7 @@
 //! `preview` predicts whether the data directory would be refused.
 
 pub(super) mod assemble;
+mod bot_links;
 mod budget;
 pub(super) mod cluster_config;
 mod commit;

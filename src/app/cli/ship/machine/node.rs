@@ -156,6 +156,6 @@ impl OwnNode {
 
     /// Never an `apolo dev` that runs in the same folder.
     fn client(&self) -> Result<ApiClient, String> {
-        ApiClient::exactly(&self.config).map_err(|it| it.message())
+        ApiClient::new(&self.config).map_err(|it| it.message())
     }
 }
