@@ -87,7 +87,7 @@ use apolo_shards::agent::{ShardRegistry, TokenStanding};
 use apolo_shards::bot::DynBot;
 use apolo_shards::control::AdminServer;
 use apolo_shards::lookup::GuildLookup;
-use apolo_shards::standby::CopyHandover;
+use apolo_shards::standby::GuildCopyHandover;
 
 use endpoint::Endpoints;
 use host::RealHost;
@@ -160,7 +160,7 @@ pub struct Node {
     pod: Option<Pod>,
     stop: Stops,
     /// `None` if the node keeps no copies of guilds.
-    handover: Option<CopyHandover>,
+    handover: Option<GuildCopyHandover>,
     agent: JoinHandle<()>,
     control: JoinHandle<()>,
     discord: JoinHandle<Option<ClusterConfigError>>,

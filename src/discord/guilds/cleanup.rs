@@ -7,7 +7,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use super::queue::CopyId;
+use super::queue::GuildCopyId;
 
 /// After this much cleanup, new events are written first, because checkpoints wait for them.
 const TURN: Duration = Duration::from_millis(5);
@@ -23,7 +23,7 @@ const UNFINISHED_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct CleanupSchedule {
     /// The copies that are left in this pass.
-    waiting: VecDeque<CopyId>,
+    waiting: VecDeque<GuildCopyId>,
     /// Whether a copy of this pass has more to do.
     has_more: bool,
     unfinished_since: Option<Instant>,
@@ -49,7 +49,7 @@ impl CleanupSchedule {
     }
 
     /// Asks for a turn. Returns its first copy, unless the turn has to wait.
-    pub(super) fn first(&mut self, now: Instant, all: &[CopyId]) -> Option<CopyId> {
+    pub(super) fn first(&mut self, now: Instant, all: &[GuildCopyId]) -> Option<GuildCopyId> {
         self.unfinished_since.get_or_insert(now);
         if self.due_in(now) != Some(Duration::ZERO) {
             return None;
@@ -63,7 +63,7 @@ impl CleanupSchedule {
     }
 
     /// Notes whether the last copy has more to do. Returns the next one, unless the turn is over.
-    pub(super) fn next(&mut self, now: Instant, has_more: bool) -> Option<CopyId> {
+    pub(super) fn next(&mut self, now: Instant, has_more: bool) -> Option<GuildCopyId> {
         let took = now - self.turn_began;
         self.has_more |= has_more;
         self.paused_until = now + took * PAUSE_FACTOR;
@@ -78,7 +78,7 @@ impl CleanupSchedule {
 mod tests {
     use super::{super::queue::WorkQueue, *};
 
-    fn two_copies() -> ([CopyId; 2], CleanupSchedule, Instant) {
+    fn two_copies() -> ([GuildCopyId; 2], CleanupSchedule, Instant) {
         let (queue, now) = (WorkQueue::default(), Instant::now());
         ([queue.new_copy(), queue.new_copy()], CleanupSchedule::new(now), now)
     }

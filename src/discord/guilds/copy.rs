@@ -8,7 +8,7 @@ use super::{
     GuildReader, WriterHandle,
     change::table::{DispatchEffect, VolatileChange, effect},
     members::MemberWork,
-    queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
+    queue::{GuildCopyCondition, GuildCopyId, GuildCopyWork, WriteProgress},
 };
 use apolo_base::model::{Sequence, SessionId, ShardId};
 
@@ -30,7 +30,7 @@ pub struct GuildCopy {
 #[derive(Debug)]
 struct OpenSession {
     writer: Arc<WriterHandle>,
-    id: CopyId,
+    id: GuildCopyId,
     /// How many sessions have started since the copy was opened.
     sessions: u64,
     committed: Sequence,
@@ -41,7 +41,7 @@ struct OpenSession {
     /// How many events the checkpoint waits for at most.
     unwritten_max: u64,
     written: watch::Receiver<WriteProgress>,
-    standing: watch::Receiver<CopyCondition>,
+    standing: watch::Receiver<GuildCopyCondition>,
     /// Whether the writer's thread has ended, and [`GuildCopy::changed`] has reported that.
     is_over: bool,
 }
@@ -68,11 +68,11 @@ impl GuildCopy {
         // Events up to the committed checkpoint must have been written by an earlier owner.
         let sender = watch::Sender::new(WriteProgress::UpTo { sessions: 0, sequence: checkpoint });
         let written = sender.subscribe();
-        let (stands, standing) = watch::channel(CopyCondition::Opening);
+        let (stands, standing) = watch::channel(GuildCopyCondition::Opening);
         let session = session.cloned();
         writer.queue.push(
             id,
-            CopyWork::Open {
+            GuildCopyWork::Open {
                 shard,
                 session,
                 checkpoint,
@@ -109,7 +109,7 @@ impl GuildCopy {
     pub fn omit(&mut self, last: Sequence) {
         if let Some(open) = &mut self.open {
             open.taken = open.taken.max(last);
-            open.push(CopyWork::Omit(last));
+            open.push(GuildCopyWork::Omit(last));
         }
     }
 
@@ -117,14 +117,14 @@ impl GuildCopy {
     /// The copy then also waits for lists of members, until [`GuildReader::end_lists`].
     pub fn await_standby(&self, checkpoint: Sequence) {
         if let Some(open) = &self.open {
-            open.push(CopyWork::AwaitStandby { checkpoint, events_max: open.unwritten_max });
+            open.push(GuildCopyWork::AwaitStandby { checkpoint, events_max: open.unwritten_max });
         }
     }
 
     /// Call this when a connection has brought all events that Discord repeats.
     pub fn note_replayed(&self) {
         if let Some(open) = &self.open {
-            open.push(CopyWork::Members(MemberWork::Replayed));
+            open.push(GuildCopyWork::Members(MemberWork::Replayed));
         }
     }
 
@@ -133,7 +133,7 @@ impl GuildCopy {
         let Some(open) = &mut self.open else { return };
         open.sessions += 1;
         [open.committed, open.taken, open.excused] = [Sequence::default(); 3];
-        open.push(CopyWork::Begin(session.clone()));
+        open.push(GuildCopyWork::Begin(session.clone()));
     }
 
     /// Takes an event: its name, and the whole payload, `{"t":…,"s":…,"op":0,"d":…}`. An event that was taken before
@@ -146,15 +146,20 @@ impl GuildCopy {
             DispatchEffect::Nothing => {
                 // The payload is read on the writer's thread, so that it does not delay the event.
                 return match VolatileChange::new(name) {
-                    Some(change) => {
-                        open.push(CopyWork::Note { change, sequence, payload: Arc::clone(payload) })
-                    }
+                    Some(change) => open.push(GuildCopyWork::Note {
+                        change,
+                        sequence,
+                        payload: Arc::clone(payload),
+                    }),
                     None => open.writer.queue.pass(open.id, sequence),
                 };
             }
             DispatchEffect::Unknown => {
-                open.push(CopyWork::Unknown { name: name.into(), payload: Arc::clone(payload) });
-                return open.push(CopyWork::Pass(sequence));
+                open.push(GuildCopyWork::Unknown {
+                    name: name.into(),
+                    payload: Arc::clone(payload),
+                });
+                return open.push(GuildCopyWork::Pass(sequence));
             }
             DispatchEffect::Ready
             | DispatchEffect::Create
@@ -162,7 +167,7 @@ impl GuildCopy {
             | DispatchEffect::Members
             | DispatchEffect::Part(_) => {}
         }
-        open.push(CopyWork::Take { effect, sequence, payload: Arc::clone(payload) });
+        open.push(GuildCopyWork::Take { effect, sequence, payload: Arc::clone(payload) });
     }
 
     /// Notes that all events up to this one have arrived, and the last ones changed nothing.
@@ -184,7 +189,7 @@ impl GuildCopy {
         let Some(open) = &mut self.open else { return };
         if checkpoint > open.committed {
             open.committed = checkpoint;
-            open.push(CopyWork::Commit(checkpoint));
+            open.push(GuildCopyWork::Commit(checkpoint));
         }
     }
 
@@ -225,7 +230,7 @@ impl GuildCopy {
     pub async fn flush(&self) {
         let Some(open) = &self.open else { return };
         let (done, flushed) = oneshot::channel();
-        open.push(CopyWork::Flush(done));
+        open.push(GuildCopyWork::Flush(done));
         let _ = flushed.await;
     }
 
@@ -241,13 +246,13 @@ impl GuildCopy {
 }
 
 impl OpenSession {
-    fn push(&self, work: CopyWork) {
+    fn push(&self, work: GuildCopyWork) {
         self.writer.queue.push(self.id, work);
     }
 }
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        self.push(CopyWork::Close);
+        self.push(GuildCopyWork::Close);
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::{
     GuildRecords,
     change::json::{elements, field},
-    queue::{CopyId, CopyWork, Fill, WorkQueue},
+    queue::{Fill, GuildCopyId, GuildCopyWork, WorkQueue},
     shard::id,
 };
 use apolo_base::model::{GuildId, Sequence};
@@ -16,14 +16,14 @@ use apolo_base::model::{GuildId, Sequence};
 #[derive(Debug)]
 pub struct GuildFiller {
     queue: Arc<WorkQueue>,
-    copy: CopyId,
+    copy: GuildCopyId,
     /// The guilds that READY has listed but that have not arrived yet. `None` before READY.
     missing: Option<BTreeSet<GuildId>>,
     guilds: usize,
 }
 
 impl GuildFiller {
-    pub(super) const fn new(queue: Arc<WorkQueue>, copy: CopyId) -> Self {
+    pub(super) const fn new(queue: Arc<WorkQueue>, copy: GuildCopyId) -> Self {
         Self { queue, copy, missing: None, guilds: 0 }
     }
 
@@ -87,7 +87,7 @@ impl GuildFiller {
     }
 
     fn push(&self, fill: Fill) {
-        self.queue.push(self.copy, CopyWork::Fill(fill));
+        self.queue.push(self.copy, GuildCopyWork::Fill(fill));
     }
 }
 

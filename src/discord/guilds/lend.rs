@@ -10,7 +10,7 @@ use tokio::{
 use super::{
     GuildCopy, Guilds,
     file::record::{self, HEAD, READY, RecordHead},
-    queue::{CopyId, CopyWork},
+    queue::{GuildCopyId, GuildCopyWork},
     shard::ShardCopy,
 };
 use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
@@ -33,7 +33,7 @@ const RESERVED_BYTES: usize = UNSENT_BYTES_MAX / 4;
 
 /// How far a complete copy reaches.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct CopyPosition {
+pub struct GuildCopyPosition {
     /// The session that it belongs to.
     pub session: SessionId,
     /// The copy contains every event up to this one.
@@ -44,7 +44,7 @@ pub struct CopyPosition {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     /// How far the copy reached.
-    pub held: CopyPosition,
+    pub held: GuildCopyPosition,
     /// The id of the bot's user.
     pub own: Option<u64>,
     /// All guilds in the copy.
@@ -64,7 +64,7 @@ pub struct GuildRecords {
 
 /// Something that happened in a copy that another node follows.
 #[derive(Debug)]
-pub enum CopyUpdate {
+pub enum GuildCopyUpdate {
     /// An event that may change a guild.
     Change {
         /// Discord's name for the event.
@@ -91,7 +91,7 @@ pub enum CopyUpdate {
 #[derive(Clone, Debug)]
 pub struct Feed {
     /// The channel for the changes. If it is full, the copy stops sending.
-    pub changes: mpsc::Sender<CopyUpdate>,
+    pub changes: mpsc::Sender<GuildCopyUpdate>,
     /// Notified when the channel has something new.
     pub bell: Arc<Notify>,
     /// The room of the standby that the changes are for.
@@ -119,9 +119,9 @@ impl StandbyRoom {
 
 /// A request about a copy, from or on behalf of another node.
 pub(super) enum StandbyRequest {
-    Position(oneshot::Sender<Option<CopyPosition>>),
+    Position(oneshot::Sender<Option<GuildCopyPosition>>),
     Snapshot {
-        have: Option<CopyPosition>,
+        have: Option<GuildCopyPosition>,
         feed: Option<Feed>,
         answer: oneshot::Sender<Option<Snapshot>>,
     },
@@ -132,7 +132,7 @@ pub(super) enum StandbyRequest {
 impl Guilds {
     /// How far the copy of a shard reaches. This may be a shard that runs here, one whose copy this node keeps as a
     /// standby, or one that has run here. Returns `None` if there is no complete copy.
-    pub async fn held(&self, shard: ShardId) -> Option<CopyPosition> {
+    pub async fn held(&self, shard: ShardId) -> Option<GuildCopyPosition> {
         self.lend(shard, StandbyRequest::Position).await?
     }
 
@@ -140,7 +140,7 @@ impl Guilds {
     pub async fn snapshot(
         &self,
         shard: ShardId,
-        have: Option<CopyPosition>,
+        have: Option<GuildCopyPosition>,
         feed: Option<Feed>,
     ) -> Option<Snapshot> {
         self.lend(shard, |answer| StandbyRequest::Snapshot { have, feed, answer }).await?
@@ -162,9 +162,10 @@ impl Guilds {
     /// Notes that another node has taken all changes of a shard up to here.
     pub fn acknowledged(&self, shard: ShardId, position: Sequence) {
         if let Some(writer) = &self.writer {
-            writer
-                .queue
-                .push(CopyId::NONE, CopyWork::Lend(shard, StandbyRequest::Acknowledged(position)));
+            writer.queue.push(
+                GuildCopyId::NONE,
+                GuildCopyWork::Lend(shard, StandbyRequest::Acknowledged(position)),
+            );
         }
     }
 
@@ -175,19 +176,19 @@ impl Guilds {
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let queue = Arc::clone(&self.writer.as_ref()?.queue);
-        queue.push(CopyId::NONE, CopyWork::Lend(shard, ask(answer)));
+        queue.push(GuildCopyId::NONE, GuildCopyWork::Lend(shard, ask(answer)));
         answered.await.ok()
     }
 }
 
 impl ShardCopy {
-    pub(super) fn held(&self) -> Option<CopyPosition> {
+    pub(super) fn held(&self) -> Option<GuildCopyPosition> {
         let is_whole = self.session.complete && !self.is_lacking();
         let session = SessionId(self.session.id.clone());
-        is_whole.then_some(CopyPosition { session, position: self.position() })
+        is_whole.then_some(GuildCopyPosition { session, position: self.position() })
     }
 
-    pub(super) fn snapshot(&self, have: Option<&CopyPosition>) -> Option<Snapshot> {
+    pub(super) fn snapshot(&self, have: Option<&GuildCopyPosition>) -> Option<Snapshot> {
         let held = self.held()?;
         let since = have.filter(|have| have.session == held.session);
         // A copy that is sent loses the information when its guilds changed. This is needed for all changes that a bot
@@ -300,7 +301,10 @@ impl Follower {
     ) -> bool {
         let Some(room) = self.feed.room.take(name, payload.len()) else { return false };
         let payload = Arc::clone(payload);
-        self.feed.changes.try_send(CopyUpdate::Change { name, sequence, payload, room }).is_ok()
+        self.feed
+            .changes
+            .try_send(GuildCopyUpdate::Change { name, sequence, payload, room })
+            .is_ok()
     }
 
     /// Tells the follower how far the copy has come. Returns false if it is too far behind.
@@ -315,14 +319,15 @@ impl Follower {
         }
         self.told = position;
         self.waits_since.get_or_insert(now);
-        let told = self.feed.changes.try_send(CopyUpdate::Position { position, committed });
+        let told = self.feed.changes.try_send(GuildCopyUpdate::Position { position, committed });
         self.feed.bell.notify_one();
         told.is_ok()
     }
 
     /// Tells the follower of new lists of members. If it is far behind, the next call tries again.
     pub(super) fn offer_lists(&mut self, offer: u64) {
-        if self.offered != Some(offer) && self.feed.changes.try_send(CopyUpdate::Lists).is_ok() {
+        if self.offered != Some(offer) && self.feed.changes.try_send(GuildCopyUpdate::Lists).is_ok()
+        {
             self.offered = Some(offer);
             self.feed.bell.notify_one();
         }
@@ -361,7 +366,7 @@ mod tests {
         places: usize,
         room: &StandbyRoom,
         position: u64,
-    ) -> (Follower, mpsc::Receiver<CopyUpdate>) {
+    ) -> (Follower, mpsc::Receiver<GuildCopyUpdate>) {
         let (changes, inbox) = mpsc::channel(places);
         let feed = Feed { changes, bell: Arc::default(), room: room.clone() };
         (Follower::new(feed, Sequence(position)), inbox)

@@ -5,7 +5,7 @@
 //! bot may still get. The bot then gets the guild, that event, and all later ones.
 //!
 //! ```text
-//!  deliverer ── take ──▶ GuildCopy ──▶ WorkQueue ──▶ CopyWriter (one thread) ──▶ guilds/<shard> (one file each)
+//!  deliverer ── take ──▶ GuildCopy ──▶ WorkQueue ──▶ GuildCopyWriter (one thread) ──▶ guilds/<shard> (one file each)
 //!      ▲                                 ▲               │
 //!      └──────────── written ────────────┼───────────────┘
 //!  consumers ── guild(id, before) ──▶ GuildReader
@@ -89,7 +89,7 @@ pub use file::pack::{pack, unpack};
 pub use file::record::READY;
 pub use filler::GuildFiller;
 pub use joins::RecentJoins;
-pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot, StandbyRoom};
+pub use lend::{Feed, GuildCopyPosition, GuildCopyUpdate, GuildRecords, Snapshot, StandbyRoom};
 pub use members::{
     KeptMember, LIST_BATCH_BYTES_MAX, LentLists, ListStatus, MemberList, MemberRequest, WantedLists,
 };
@@ -99,7 +99,7 @@ use apolo_base::log::warn;
 use apolo_base::model::{Format, Sequence, SessionId, ShardId, ShardSet};
 use apolo_base::vital::vital_thread;
 use queue::WorkQueue;
-use writer::{CopyWriter, FreeBytes};
+use writer::{FreeBytes, GuildCopyWriter};
 
 /// The folder within the data directory.
 const FOLDER: &str = "guilds";
@@ -191,14 +191,14 @@ impl Guilds {
         if let Some(writer) = self.writer.as_ref().filter(|_| format >= Format::PACKED_CHANGES)
             && !writer.queue.packs_changes.swap(true, Ordering::Relaxed)
         {
-            writer.queue.push(queue::CopyId::NONE, queue::CopyWork::PackChanges);
+            writer.queue.push(queue::GuildCopyId::NONE, queue::GuildCopyWork::PackChanges);
         }
     }
 
     /// Deletes the copies of all other sets, once they are no longer open.
     pub fn note_sets(&self, sets: OpenSets) {
         if let Some(writer) = &self.writer {
-            writer.queue.push(writer.queue.new_copy(), queue::CopyWork::NoteSets(sets));
+            writer.queue.push(writer.queue.new_copy(), queue::GuildCopyWork::NoteSets(sets));
         }
     }
 
@@ -225,13 +225,13 @@ impl WriterHandle {
         let work = Arc::clone(&queue);
         #[cfg(feature = "simulation")]
         if apolo_base::hooks::installed().is_some() {
-            tokio::spawn(CopyWriter::run_simulated(folder, work));
+            tokio::spawn(GuildCopyWriter::run_simulated(folder, work));
             return Ok(Self { queue, thread: None });
         }
         let write = vital_thread("the thread that writes guilds", move || {
             // Closes the queue even after a panic, so that nothing waits for this thread.
             let _closing = Closing(&work);
-            CopyWriter::new(folder, free_bytes).run(&work);
+            GuildCopyWriter::new(folder, free_bytes).run(&work);
         });
         let thread = thread::Builder::new().name("guilds".to_owned()).spawn(write)?;
         Ok(Self { queue, thread: Some(thread) })

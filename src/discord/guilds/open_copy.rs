@@ -13,7 +13,7 @@ use super::{
     joins::RecentJoins,
     lend::{Arrival, Follower, StandbyRequest},
     members::{self, MemberLists},
-    queue::{CopyCondition, CopyWork, Fill, WriteProgress},
+    queue::{Fill, GuildCopyCondition, GuildCopyWork, WriteProgress},
     shard::ShardCopy,
     volatile::VolatileParts,
     writer::path,
@@ -38,7 +38,7 @@ pub(super) struct OpenCopy {
     /// Whether events were lost, so that the copy no longer has everything of its session.
     pub(super) has_gap: bool,
     pub(super) written: watch::Sender<WriteProgress>,
-    standing: watch::Sender<CopyCondition>,
+    standing: watch::Sender<GuildCopyCondition>,
     /// How often guilds have been added from elsewhere.
     fills: u32,
     /// Whether the shard runs on another node.
@@ -56,7 +56,7 @@ impl OpenCopy {
         session: Option<SessionId>,
         checkpoint: Sequence,
         written: watch::Sender<WriteProgress>,
-        standing: watch::Sender<CopyCondition>,
+        standing: watch::Sender<GuildCopyCondition>,
         is_standby: bool,
     ) -> Self {
         Self {
@@ -125,17 +125,17 @@ impl OpenCopy {
         Ok(())
     }
 
-    pub(super) fn work(&mut self, mut work: CopyWork, is_given_up: bool) -> io::Result<()> {
+    pub(super) fn work(&mut self, mut work: GuildCopyWork, is_given_up: bool) -> io::Result<()> {
         if !self.is_standby {
             work = self.note(work);
         }
         if let Some(members) = &mut self.members {
             members.follow(&work);
         }
-        if let CopyWork::Omit(last) = work
+        if let GuildCopyWork::Omit(last) = work
             && self.copy.as_ref().is_some_and(|copy| copy.position() >= last)
         {
-            work = CopyWork::Pass(last);
+            work = GuildCopyWork::Pass(last);
         }
         self.discount_repeated_join(&mut work);
         self.pass_on(&work);
@@ -149,14 +149,14 @@ impl OpenCopy {
 
     fn show_condition(&self) {
         let Some(copy) = &self.copy else { return };
-        let whole = CopyCondition::Whole { fills: self.fills };
-        stand(&self.standing, if copy.is_lacking() { CopyCondition::Lacking } else { whole });
+        let whole = GuildCopyCondition::Whole { fills: self.fills };
+        stand(&self.standing, if copy.is_lacking() { GuildCopyCondition::Lacking } else { whole });
     }
 
     /// Keeps up with the session, also while there is no file.
-    fn follow(&mut self, work: &CopyWork) {
+    fn follow(&mut self, work: &GuildCopyWork) {
         match work {
-            CopyWork::AwaitStandby { checkpoint, events_max } => {
+            GuildCopyWork::AwaitStandby { checkpoint, events_max } => {
                 // The file may reach further, and what was published is never taken back.
                 if let WriteProgress::UpTo { sequence, .. } = *self.written.borrow() {
                     let position = sequence.max(*checkpoint);
@@ -165,27 +165,30 @@ impl OpenCopy {
                 }
             }
             // A shard that stops needs its last checkpoint, and the next owner can fetch the guilds from this node.
-            CopyWork::Flush(_) => self.arrival = None,
-            CopyWork::Begin(session) => {
+            GuildCopyWork::Flush(_) => self.arrival = None,
+            GuildCopyWork::Begin(session) => {
                 self.session = Some(session.clone());
                 self.sessions += 1;
                 (self.taken, self.arrival) = (Sequence::default(), None);
             }
-            CopyWork::Take { sequence, .. }
-            | CopyWork::Pass(sequence)
-            | CopyWork::Omit(sequence)
-            | CopyWork::Miss(sequence) => {
+            GuildCopyWork::Take { sequence, .. }
+            | GuildCopyWork::Pass(sequence)
+            | GuildCopyWork::Omit(sequence)
+            | GuildCopyWork::Miss(sequence) => {
                 self.taken = self.taken.max(*sequence);
             }
             _ => {}
         }
     }
 
-    fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
+    fn work_on_file(&mut self, work: GuildCopyWork, is_given_up: bool) -> io::Result<()> {
         self.follow(&work);
         let is_change = matches!(
             work,
-            CopyWork::Begin(_) | CopyWork::Take { .. } | CopyWork::Miss(_) | CopyWork::Omit(_)
+            GuildCopyWork::Begin(_)
+                | GuildCopyWork::Take { .. }
+                | GuildCopyWork::Miss(_)
+                | GuildCopyWork::Omit(_)
         );
         let Some(copy) = &mut self.copy else {
             self.has_gap |= is_change;
@@ -193,24 +196,24 @@ impl OpenCopy {
         };
         if is_given_up && is_change {
             self.has_gap = true;
-            if matches!(work, CopyWork::Begin(_)) {
+            if matches!(work, GuildCopyWork::Begin(_)) {
                 copy.set_back();
             }
             return Ok(());
         }
         match work {
-            CopyWork::Begin(session) => copy.begin(Some(&session), Sequence::default())?,
-            CopyWork::Take { effect, sequence, payload } => {
+            GuildCopyWork::Begin(session) => copy.begin(Some(&session), Sequence::default())?,
+            GuildCopyWork::Take { effect, sequence, payload } => {
                 copy.take(effect, sequence, &payload)?
             }
-            CopyWork::Pass(sequence) if !is_given_up => copy.pass(sequence),
-            CopyWork::Miss(sequence) => {
+            GuildCopyWork::Pass(sequence) if !is_given_up => copy.pass(sequence),
+            GuildCopyWork::Miss(sequence) => {
                 warn_of_first_miss(self.shard, copy);
                 copy.begin(self.session.as_ref(), sequence)?;
             }
-            CopyWork::Omit(last) => copy.begin(self.session.as_ref(), last)?,
-            CopyWork::Commit(checkpoint) if !is_given_up => copy.commit(checkpoint),
-            CopyWork::Fill(Fill::Finish(done)) => {
+            GuildCopyWork::Omit(last) => copy.begin(self.session.as_ref(), last)?,
+            GuildCopyWork::Commit(checkpoint) if !is_given_up => copy.commit(checkpoint),
+            GuildCopyWork::Fill(Fill::Finish(done)) => {
                 let is_filled = !is_given_up && copy.finish()?;
                 let is_whole = !is_given_up && !copy.is_lacking();
                 if is_filled {
@@ -219,39 +222,39 @@ impl OpenCopy {
                 }
                 let _ = done.send(is_whole);
             }
-            CopyWork::Fill(fill) if !is_given_up => copy.fill(fill)?,
-            CopyWork::Flush(done) => {
+            GuildCopyWork::Fill(fill) if !is_given_up => copy.fill(fill)?,
+            GuildCopyWork::Flush(done) => {
                 if !is_given_up {
                     self.flushing.push(done);
                     self.publish()?;
                 }
             }
-            CopyWork::Guild { id, before, has_presences, answer } => {
+            GuildCopyWork::Guild { id, before, has_presences, answer } => {
                 drop(answer.send(self.show(id, before, has_presences)?));
             }
-            CopyWork::Presences { id, guild, answer } => {
+            GuildCopyWork::Presences { id, guild, answer } => {
                 drop(answer.send(self.with_presences(id, guild)?));
             }
-            CopyWork::Ids { before, answer } => drop(answer.send(copy.ids(before))),
-            CopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
-            CopyWork::Pass(_) | CopyWork::Commit(_) | CopyWork::Fill(_) => {}
-            CopyWork::Open { .. }
-            | CopyWork::AwaitStandby { .. }
-            | CopyWork::Note { .. }
-            | CopyWork::Unknown { .. }
-            | CopyWork::Lend(..)
-            | CopyWork::LendLists(..)
-            | CopyWork::NoteSets(_)
-            | CopyWork::PackChanges
-            | CopyWork::Members(_)
-            | CopyWork::Close => {}
+            GuildCopyWork::Ids { before, answer } => drop(answer.send(copy.ids(before))),
+            GuildCopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
+            GuildCopyWork::Pass(_) | GuildCopyWork::Commit(_) | GuildCopyWork::Fill(_) => {}
+            GuildCopyWork::Open { .. }
+            | GuildCopyWork::AwaitStandby { .. }
+            | GuildCopyWork::Note { .. }
+            | GuildCopyWork::Unknown { .. }
+            | GuildCopyWork::Lend(..)
+            | GuildCopyWork::LendLists(..)
+            | GuildCopyWork::NoteSets(_)
+            | GuildCopyWork::PackChanges
+            | GuildCopyWork::Members(_)
+            | GuildCopyWork::Close => {}
         }
         Ok(())
     }
 
     /// Updates what is kept in memory. Returns the work that is left for the files.
-    fn note(&mut self, work: CopyWork) -> CopyWork {
-        let CopyWork::Note { change, sequence, payload } = work else {
+    fn note(&mut self, work: GuildCopyWork) -> GuildCopyWork {
+        let GuildCopyWork::Note { change, sequence, payload } = work else {
             self.volatile.follow(&work);
             return work;
         };
@@ -264,16 +267,16 @@ impl OpenCopy {
                     // GUILD_UPDATE it reaches the file and the standby, and every version can read it.
                     let payload = format!(r#"{{"d":{{"id":"{READY}","presences":[{presence}]}}}}"#);
                     let effect = DispatchEffect::Part(Change::GuildUpdate);
-                    return CopyWork::Take { effect, sequence, payload: Arc::new(payload) };
+                    return GuildCopyWork::Take { effect, sequence, payload: Arc::new(payload) };
                 }
             }
         }
-        CopyWork::Pass(sequence)
+        GuildCopyWork::Pass(sequence)
     }
 
     /// Turns a join that was reported before into an update of the member, which changes no count.
-    fn discount_repeated_join(&mut self, work: &mut CopyWork) {
-        let CopyWork::Take { effect: DispatchEffect::Part(change), sequence, payload } = work
+    fn discount_repeated_join(&mut self, work: &mut GuildCopyWork) {
+        let GuildCopyWork::Take { effect: DispatchEffect::Part(change), sequence, payload } = work
         else {
             return;
         };
@@ -319,14 +322,14 @@ impl OpenCopy {
 
     /// Passes an event on to the follower. Stops following if the follower can't keep up or the session has ended. The
     /// other node then has to start again.
-    fn pass_on(&mut self, work: &CopyWork) {
+    fn pass_on(&mut self, work: &GuildCopyWork) {
         let Some(follower) = &self.follower else { return };
         let follows = match work {
-            CopyWork::Take { effect, sequence, payload } => match effect.name() {
+            GuildCopyWork::Take { effect, sequence, payload } => match effect.name() {
                 Some(name) if *sequence > self.taken => follower.change(name, *sequence, payload),
                 _ => true,
             },
-            CopyWork::Begin(_) | CopyWork::Miss(_) | CopyWork::Omit(_) => false,
+            GuildCopyWork::Begin(_) | GuildCopyWork::Miss(_) | GuildCopyWork::Omit(_) => false,
             _ => true,
         };
         if !follows {
@@ -426,11 +429,11 @@ fn warn_of_first_miss(shard: ShardId, copy: &ShardCopy) {
     }
 }
 
-fn give_up(written: &watch::Sender<WriteProgress>, standing: &watch::Sender<CopyCondition>) {
+fn give_up(written: &watch::Sender<WriteProgress>, standing: &watch::Sender<GuildCopyCondition>) {
     written.send_replace(WriteProgress::GivenUp);
-    stand(standing, CopyCondition::GivenUp);
+    stand(standing, GuildCopyCondition::GivenUp);
 }
 
-fn stand(shown: &watch::Sender<CopyCondition>, standing: CopyCondition) {
+fn stand(shown: &watch::Sender<GuildCopyCondition>, standing: GuildCopyCondition) {
     shown.send_if_modified(|before| std::mem::replace(before, standing) != standing);
 }

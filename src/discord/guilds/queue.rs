@@ -59,7 +59,7 @@ const UNMERGED_ITEMS_MAX: usize = 4_096;
 
 /// Distinguishes successive copies of the same shard.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct CopyId(u64);
+pub(super) struct GuildCopyId(u64);
 
 /// How far a copy is written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -73,7 +73,7 @@ pub(super) enum WriteProgress {
 
 /// The condition of a copy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum CopyCondition {
+pub(super) enum GuildCopyCondition {
     /// Its file has not been read yet.
     Opening,
     /// It has all guilds, or Discord is still sending them.
@@ -104,13 +104,13 @@ pub(super) enum Fill {
 }
 
 /// Work for the thread, mostly on one copy.
-pub(super) enum CopyWork {
+pub(super) enum GuildCopyWork {
     Open {
         shard: ShardId,
         session: Option<SessionId>,
         checkpoint: Sequence,
         written: watch::Sender<WriteProgress>,
-        standing: watch::Sender<CopyCondition>,
+        standing: watch::Sender<GuildCopyCondition>,
         /// Whether the shard runs on another node.
         is_standby: bool,
     },
@@ -183,7 +183,7 @@ pub(super) struct WorkQueue {
     pub(super) behind_since: watch::Sender<Option<Instant>>,
     /// Whether the shards' sessions have the intent for presences.
     pub(super) has_presences: AtomicBool,
-    /// Whether the thread has been sent [`CopyWork::PackChanges`].
+    /// Whether the thread has been sent [`GuildCopyWork::PackChanges`].
     pub(super) packs_changes: AtomicBool,
     /// Whether checkpoints follow their events only after a second.
     pub(super) has_late_checkpoints: AtomicBool,
@@ -192,15 +192,15 @@ pub(super) struct WorkQueue {
 
 #[derive(Default)]
 struct QueuedWork {
-    work: Vec<(CopyId, CopyWork)>,
+    work: Vec<(GuildCopyId, GuildCopyWork)>,
     /// For each copy, what follows its last item in `work`.
-    merged: BTreeMap<CopyId, MergedWork>,
+    merged: BTreeMap<GuildCopyId, MergedWork>,
     /// The size of the waiting payloads.
     bytes: usize,
-    /// The same for [`CopyWork::Note`] and [`CopyWork::Unknown`].
+    /// The same for [`GuildCopyWork::Note`] and [`GuildCopyWork::Unknown`].
     noted_bytes: usize,
     is_urgent: bool,
-    /// When the last work came that was no [routine](CopyWork::is_routine), unless that is long ago.
+    /// When the last work came that was no [routine](GuildCopyWork::is_routine), unless that is long ago.
     hurried_at: Option<Instant>,
     is_closed: bool,
     copies: u64,
@@ -215,30 +215,30 @@ struct MergedWork {
 }
 
 impl QueuedWork {
-    fn add(&mut self, copy: CopyId, work: CopyWork) {
+    fn add(&mut self, copy: GuildCopyId, work: GuildCopyWork) {
         if self.work.len() >= UNMERGED_ITEMS_MAX {
             let merged = self.merged.entry(copy).or_default();
             match work {
-                CopyWork::Miss(sequence) => {
+                GuildCopyWork::Miss(sequence) => {
                     return merged.missed = merged.missed.max(Some(sequence));
                 }
-                CopyWork::Pass(sequence) => {
+                GuildCopyWork::Pass(sequence) => {
                     return merged.passed = merged.passed.max(Some(sequence));
                 }
-                CopyWork::Commit(sequence) => return merged.committed = Some(sequence),
+                GuildCopyWork::Commit(sequence) => return merged.committed = Some(sequence),
                 _ => self.unmerge(copy),
             }
         }
         self.work.push((copy, work));
     }
 
-    fn unmerge(&mut self, copy: CopyId) {
+    fn unmerge(&mut self, copy: GuildCopyId) {
         let MergedWork { missed, passed, committed } =
             self.merged.remove(&copy).unwrap_or_default();
         let items = [
-            missed.map(CopyWork::Miss),
-            passed.map(CopyWork::Pass),
-            committed.map(CopyWork::Commit),
+            missed.map(GuildCopyWork::Miss),
+            passed.map(GuildCopyWork::Pass),
+            committed.map(GuildCopyWork::Commit),
         ];
         self.work.extend(items.into_iter().flatten().map(|work| (copy, work)));
     }
@@ -250,7 +250,7 @@ impl fmt::Debug for WorkQueue {
     }
 }
 
-impl CopyWork {
+impl GuildCopyWork {
     /// Whether it only follows the events of a running shard.
     const fn is_routine(&self) -> bool {
         matches!(
@@ -286,32 +286,32 @@ impl CopyWork {
     }
 }
 
-impl CopyId {
+impl GuildCopyId {
     /// For work that names a shard instead of a copy.
     pub(super) const NONE: Self = Self(0);
 }
 
 impl WorkQueue {
-    pub(super) fn new_copy(&self) -> CopyId {
+    pub(super) fn new_copy(&self) -> GuildCopyId {
         let mut waiting = self.lock();
         waiting.copies += 1;
-        CopyId(waiting.copies)
+        GuildCopyId(waiting.copies)
     }
 
     /// Adds work. It is dropped if the thread has ended.
-    pub(super) fn push(&self, copy: CopyId, mut work: CopyWork) {
+    pub(super) fn push(&self, copy: GuildCopyId, mut work: GuildCopyWork) {
         let mut waiting = self.lock();
         if waiting.is_closed {
             return;
         }
-        if let CopyWork::Take { sequence, payload, .. } = &work {
+        if let GuildCopyWork::Take { sequence, payload, .. } = &work {
             if waiting.bytes + payload.len() > WAITING_MAX {
-                work = CopyWork::Miss(*sequence);
+                work = GuildCopyWork::Miss(*sequence);
             } else {
                 waiting.bytes += payload.len();
             }
         }
-        if let CopyWork::Note { sequence, payload, .. } = &work {
+        if let GuildCopyWork::Note { sequence, payload, .. } = &work {
             if waiting.noted_bytes + payload.len() > NOTED_WAITING_MAX {
                 let sequence = *sequence;
                 drop(waiting);
@@ -319,15 +319,15 @@ impl WorkQueue {
             }
             waiting.noted_bytes += payload.len();
         }
-        if let CopyWork::Unknown { payload, .. } = &work {
+        if let GuildCopyWork::Unknown { payload, .. } = &work {
             if waiting.noted_bytes + payload.len() > NOTED_WAITING_MAX {
                 return;
             }
             waiting.noted_bytes += payload.len();
         }
-        if let CopyWork::Fill(Fill::Ready(payload) | Fill::Guild(payload)) = &work {
+        if let GuildCopyWork::Fill(Fill::Ready(payload) | Fill::Guild(payload)) = &work {
             if waiting.bytes + payload.len() > WAITING_MAX {
-                work = CopyWork::Fill(Fill::Stop);
+                work = GuildCopyWork::Fill(Fill::Stop);
             } else {
                 waiting.bytes += payload.len();
             }
@@ -352,22 +352,22 @@ impl WorkQueue {
     }
 
     /// Notes an event that changes nothing. This must be cheap, because many events are like that.
-    pub(super) fn pass(&self, copy: CopyId, sequence: Sequence) {
+    pub(super) fn pass(&self, copy: GuildCopyId, sequence: Sequence) {
         let mut waiting = self.lock();
         if waiting.merged.is_empty()
-            && let Some((last, CopyWork::Pass(passed))) = waiting.work.last_mut()
+            && let Some((last, GuildCopyWork::Pass(passed))) = waiting.work.last_mut()
             && *last == copy
         {
             *passed = sequence;
             return;
         }
         drop(waiting);
-        self.push(copy, CopyWork::Pass(sequence));
+        self.push(copy, GuildCopyWork::Pass(sequence));
     }
 
     /// Returns the waiting work. Waits up to `patience` for the first item, and then a moment for more. Returns `None`
     /// once the queue is closed and empty.
-    pub(super) fn next(&self, patience: Duration) -> Option<Vec<(CopyId, CopyWork)>> {
+    pub(super) fn next(&self, patience: Duration) -> Option<Vec<(GuildCopyId, GuildCopyWork)>> {
         let mut waiting = self.lock();
         // All earlier work is done by now.
         if waiting.bytes <= BEHIND_BYTES {
@@ -465,10 +465,10 @@ mod tests {
         assert_eq!(time_after(Duration::ZERO), GATHERED_FOR);
 
         queue.has_late_checkpoints.store(true, Relaxed);
-        queue.pass(CopyId::NONE, Sequence(1));
+        queue.pass(GuildCopyId::NONE, Sequence(1));
         assert_eq!(time_after(Duration::ZERO), GATHERED_CALMLY_FOR);
 
-        queue.push(CopyId::NONE, CopyWork::Close);
+        queue.push(GuildCopyId::NONE, GuildCopyWork::Close);
         assert!(queue.lock().is_urgent, "it must not wait behind the events");
         assert_eq!(
             [Duration::ZERO, HURRIED_FOR].map(time_after),
@@ -480,7 +480,9 @@ mod tests {
     fn the_thread_is_behind_until_it_has_written_a_large_backlog() {
         let queue = WorkQueue::default();
         let is_behind = || queue.behind_since.borrow().is_some();
-        let add = |bytes| queue.push(CopyId::NONE, CopyWork::Fill(Fill::Guild("x".repeat(bytes))));
+        let add = |bytes| {
+            queue.push(GuildCopyId::NONE, GuildCopyWork::Fill(Fill::Guild("x".repeat(bytes))))
+        };
 
         add(BEHIND_BYTES);
         assert!(!is_behind());
@@ -498,18 +500,18 @@ mod tests {
 
         for sequence in (1..=10_000).map(Sequence) {
             queue.pass(copies[0], sequence);
-            queue.push(copies[1], CopyWork::Miss(sequence));
+            queue.push(copies[1], GuildCopyWork::Miss(sequence));
         }
-        queue.push(copies[0], CopyWork::Begin(SessionId("next".to_owned())));
+        queue.push(copies[0], GuildCopyWork::Begin(SessionId("next".to_owned())));
         queue.pass(copies[0], Sequence(1));
 
         assert!(matches!(
             queue.next(Duration::ZERO).unwrap()[UNMERGED_ITEMS_MAX..],
             [
-                (_, CopyWork::Pass(Sequence(10_000))),
-                (_, CopyWork::Begin(_)),
-                (_, CopyWork::Pass(Sequence(1))),
-                (_, CopyWork::Miss(Sequence(10_000))),
+                (_, GuildCopyWork::Pass(Sequence(10_000))),
+                (_, GuildCopyWork::Begin(_)),
+                (_, GuildCopyWork::Pass(Sequence(1))),
+                (_, GuildCopyWork::Miss(Sequence(10_000))),
             ]
         ));
     }

@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 use super::{
     GuildFiller,
     file::record::READY,
-    queue::{CopyCondition, CopyId, CopyWork, WorkQueue},
+    queue::{GuildCopyCondition, GuildCopyId, GuildCopyWork, WorkQueue},
 };
 use apolo_base::model::{GuildId, Sequence};
 
@@ -43,15 +43,15 @@ pub struct Revision(u32);
 #[derive(Clone, Debug)]
 struct Source {
     queue: Arc<WorkQueue>,
-    id: CopyId,
-    standing: watch::Receiver<CopyCondition>,
+    id: GuildCopyId,
+    standing: watch::Receiver<GuildCopyCondition>,
     /// The number of fills that [`GuildReader::filled`] has already reported.
     fills: u32,
 }
 
 impl GuildReader {
     pub(super) fn new(
-        copy: Option<(Arc<WorkQueue>, CopyId, watch::Receiver<CopyCondition>)>,
+        copy: Option<(Arc<WorkQueue>, GuildCopyId, watch::Receiver<GuildCopyCondition>)>,
         is_wanted: bool,
     ) -> Self {
         let copy = copy.map(|(queue, id, standing)| Source { queue, id, standing, fills: 0 });
@@ -66,7 +66,7 @@ impl GuildReader {
     /// before the outage, or missing. Presences are always the newest known ones.
     pub async fn guild(&self, id: GuildId, before: Sequence) -> Option<String> {
         let has_presences = self.has_presences();
-        self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?
+        self.ask(|answer| GuildCopyWork::Guild { id, before, has_presences, answer }).await?
     }
 
     /// Whether the shard's session has the intent for presences.
@@ -83,7 +83,7 @@ impl GuildReader {
     pub async fn ready_or_empty(&self) -> Option<String> {
         let (id, before, has_presences) = (READY, Sequence(u64::MAX), false);
         let ready =
-            self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?;
+            self.ask(|answer| GuildCopyWork::Guild { id, before, has_presences, answer }).await?;
         ready.or_else(|| self.is_lacking().then(String::new))
     }
 
@@ -95,19 +95,21 @@ impl GuildReader {
     /// The guilds that the bot was in before the event `before`, which must be above the committed checkpoint. While
     /// Discord repeats events that the copy has already taken, this differs from [`GuildReader::ids`].
     pub async fn ids_before(&self, before: Sequence) -> Vec<GuildId> {
-        self.ask(|answer| CopyWork::Ids { before, answer }).await.unwrap_or_default()
+        self.ask(|answer| GuildCopyWork::Ids { before, answer }).await.unwrap_or_default()
     }
 
     /// Whether the bot is in this guild now, and the copy has it.
     pub async fn holds(&self, id: GuildId) -> bool {
-        self.ask(|answer| CopyWork::Holds(id, answer)).await.unwrap_or_default()
+        self.ask(|answer| GuildCopyWork::Holds(id, answer)).await.unwrap_or_default()
     }
 
     /// Whether guilds may be missing or outdated that Discord does not send again in the shard's session. They then
     /// come from another node or from a survey, after which [`GuildReader::filled`] returns.
     #[must_use]
     pub fn is_lacking(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Lacking)
+        self.copy
+            .as_ref()
+            .is_some_and(|copy| *copy.standing.borrow() == GuildCopyCondition::Lacking)
     }
 
     /// Sets whether a process of the bot waits for missing guilds.
@@ -130,7 +132,9 @@ impl GuildReader {
 
     /// Whether the file has not been read yet, so that the copy may still turn out to be incomplete.
     pub fn is_opening(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Opening)
+        self.copy
+            .as_ref()
+            .is_some_and(|copy| *copy.standing.borrow() == GuildCopyCondition::Opening)
     }
 
     /// Like [`Self::is_lacking`], but after the copy has taken all events that wait for it.
@@ -143,8 +147,8 @@ impl GuildReader {
     /// read, and while guilds are missing.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        let is_whole = |standing: &CopyCondition| {
-            matches!(standing, CopyCondition::Whole { .. } | CopyCondition::GivenUp)
+        let is_whole = |standing: &GuildCopyCondition| {
+            matches!(standing, GuildCopyCondition::Whole { .. } | GuildCopyCondition::GivenUp)
         };
         self.copy.as_ref().is_some_and(|copy| is_whole(&copy.standing.borrow()))
     }
@@ -153,14 +157,15 @@ impl GuildReader {
     #[must_use]
     pub fn is_suspended(&self) -> bool {
         self.copy.as_ref().map_or(self.is_wanted, |copy| {
-            copy.queue.is_closed() || *copy.standing.borrow() == CopyCondition::GivenUp
+            copy.queue.is_closed() || *copy.standing.borrow() == GuildCopyCondition::GivenUp
         })
     }
 
     /// Whether a guild that was just read may be outdated, or missing although the bot is in it.
     pub fn is_outdated(&self) -> bool {
-        let is_outdated =
-            |standing| matches!(standing, CopyCondition::Lacking | CopyCondition::GivenUp);
+        let is_outdated = |standing| {
+            matches!(standing, GuildCopyCondition::Lacking | GuildCopyCondition::GivenUp)
+        };
         self.copy.as_ref().is_some_and(|copy| is_outdated(*copy.standing.borrow()))
     }
 
@@ -168,7 +173,7 @@ impl GuildReader {
     /// right. All others must be read again once there is a revision.
     pub fn revision(&self) -> Option<Revision> {
         match *self.copy.as_ref()?.standing.borrow() {
-            CopyCondition::Whole { fills } => Some(Revision(fills)),
+            GuildCopyCondition::Whole { fills } => Some(Revision(fills)),
             _ => None,
         }
     }
@@ -177,7 +182,7 @@ impl GuildReader {
     pub async fn up_to_date(&self) {
         let Some(copy) = &self.copy else { return pending().await };
         let mut standing = copy.standing.clone();
-        if standing.wait_for(|now| matches!(now, CopyCondition::Whole { .. })).await.is_err() {
+        if standing.wait_for(|now| matches!(now, GuildCopyCondition::Whole { .. })).await.is_err() {
             // The copy is closed.
             pending().await
         }
@@ -187,11 +192,10 @@ impl GuildReader {
     pub async fn filled(&mut self) {
         let Some(copy) = &mut self.copy else { return pending().await };
         let before = copy.fills;
-        let is_filled =
-            |now: &CopyCondition| matches!(now, CopyCondition::Whole { fills } if *fills > before);
+        let is_filled = |now: &GuildCopyCondition| matches!(now, GuildCopyCondition::Whole { fills } if *fills > before);
         let now = copy.standing.wait_for(is_filled).await.map(|now| *now);
         match now {
-            Ok(CopyCondition::Whole { fills }) => copy.fills = fills,
+            Ok(GuildCopyCondition::Whole { fills }) => copy.fills = fills,
             // The copy is closed.
             _ => pending().await,
         }
@@ -211,14 +215,14 @@ impl GuildReader {
 
     pub(super) async fn ask<T>(
         &self,
-        work: impl FnOnce(oneshot::Sender<T>) -> CopyWork,
+        work: impl FnOnce(oneshot::Sender<T>) -> GuildCopyWork,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.push(work(answer));
         answered.await.ok()
     }
 
-    pub(super) fn push(&self, work: CopyWork) {
+    pub(super) fn push(&self, work: GuildCopyWork) {
         if let Some(copy) = &self.copy {
             copy.queue.push(copy.id, work);
         }

@@ -11,7 +11,7 @@ use super::{
         json::{JsonNode, checked_data, elements, field, fields},
         table::{Change, DispatchEffect},
     },
-    queue::{CopyWork, Fill},
+    queue::{Fill, GuildCopyWork},
     shard::id,
 };
 use apolo_base::model::{GuildId, Sequence, fields_of};
@@ -53,14 +53,14 @@ pub(super) fn bound(mut shards: Vec<&mut VolatileParts>) {
 
 impl VolatileParts {
     /// Applies the work on a copy. Events that Discord repeats are applied again, which leads to the same result.
-    pub(super) fn follow(&mut self, work: &CopyWork) {
+    pub(super) fn follow(&mut self, work: &GuildCopyWork) {
         let (effect, payload) = match work {
-            CopyWork::Begin(_) => {
+            GuildCopyWork::Begin(_) => {
                 *self = Self::default();
                 return;
             }
-            CopyWork::Take { effect, payload, .. } => (*effect, payload.as_str()),
-            CopyWork::Fill(Fill::Guild(payload)) => (DispatchEffect::Create, payload.as_str()),
+            GuildCopyWork::Take { effect, payload, .. } => (*effect, payload.as_str()),
+            GuildCopyWork::Fill(Fill::Guild(payload)) => (DispatchEffect::Create, payload.as_str()),
             _ => return,
         };
         match effect {

@@ -83,7 +83,7 @@ use apolo_services::ipc::Ipc;
 use apolo_services::jobs::Jobs;
 use apolo_services::kv::Kv;
 
-use crate::standby::Copies;
+use crate::standby::GuildCopies;
 use decide::{CurrentShards, ShardAction, decide};
 use health::halted::Halts;
 use health::silence::Silence;
@@ -182,7 +182,7 @@ pub struct Agent {
     report_early: Arc<Notify>,
     silence: Silence,
     /// Exchanges copies of guilds with other nodes.
-    copies: Option<Copies>,
+    copies: Option<GuildCopies>,
     sets: resharding::KnownSets,
 }
 
@@ -386,8 +386,8 @@ impl Agent {
     }
 }
 
-fn copies(raft: &RaftHandle, options: &AgentOptions) -> Option<Copies> {
+fn copies(raft: &RaftHandle, options: &AgentOptions) -> Option<GuildCopies> {
     let (guilds, transport) = (options.guilds.clone()?, options.transport.clone()?);
     let (me, bots) = (options.me, options.bots.clone());
-    Some(Copies::new(me, guilds, transport, raft.cluster_states(), bots))
+    Some(GuildCopies::new(me, guilds, transport, raft.cluster_states(), bots))
 }

@@ -9,8 +9,8 @@ use tokio::{
 };
 
 use super::{
-    intake::CopyAssembler,
-    message::{CopyRequest, Item, Reaches, decode, encode},
+    intake::GuildCopyAssembler,
+    message::{GuildCopyRequest, Item, Reaches, decode, encode},
 };
 use apolo_base::log::{debug, info};
 use apolo_base::model::{NodeId, SessionId, ShardId};
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const AWAITED_MAX: Duration = Duration::from_secs(20);
 
 /// A copy that another node may have.
-pub(super) struct CopyFetcher {
+pub(super) struct GuildCopyFetcher {
     pub(super) transport: Transport,
     pub(super) me: NodeId,
     pub(super) states: watch::Receiver<Arc<State>>,
@@ -45,7 +45,7 @@ pub(super) struct CopyFetcher {
     pub(super) turns: Arc<Semaphore>,
 }
 
-impl CopyFetcher {
+impl GuildCopyFetcher {
     /// Fetches the copy. Returns whether it is complete now.
     pub(super) async fn fetch(self) -> bool {
         let deadline = Instant::now() + AWAITED_MAX;
@@ -105,11 +105,12 @@ impl CopyFetcher {
         else {
             return false;
         };
-        if stream.send(&encode(&CopyRequest::Fetch(self.shard)), ANSWER_WITHIN).await.is_err() {
+        if stream.send(&encode(&GuildCopyRequest::Fetch(self.shard)), ANSWER_WITHIN).await.is_err()
+        {
             return false;
         }
         stream.finish();
-        let mut intake = CopyAssembler::new(filler);
+        let mut intake = GuildCopyAssembler::new(filler);
         while let Ok(Some(frame)) = stream.receive(FRAME_WITHIN).await {
             let Some(items) = decode::<Vec<Item>>(&frame) else { return false };
             for item in items {
@@ -136,6 +137,6 @@ pub(super) async fn ask_reaches(
     node: NodeId,
     shards: Vec<ShardId>,
 ) -> Option<Reaches> {
-    let ask = encode(&CopyRequest::Have(shards));
+    let ask = encode(&GuildCopyRequest::Have(shards));
     decode(&transport.request(node, Protocol::Guilds, &ask, ANSWER_WITHIN).await.ok()?)
 }

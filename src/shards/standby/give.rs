@@ -20,13 +20,13 @@ use tokio::{
 
 use super::{
     keep::QUIET_MAX,
-    message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
+    message::{GuildCopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, PART_MAX, SendProgress, Sending},
 };
 use apolo_base::log::{debug, info};
 use apolo_base::model::{NodeId, ShardId};
 use apolo_consensus::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
-use apolo_discord::guilds::{CopyUpdate, Feed, Guilds, StandbyRoom};
+use apolo_discord::guilds::{Feed, GuildCopyUpdate, Guilds, StandbyRoom};
 
 /// How long the standby may take to answer.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ const CHANGES_MAX: usize = 16_384;
 pub(super) const BYTES_A_SECOND: f64 = 20e6;
 
 /// Sends copies to one standby.
-pub(super) struct CopySender {
+pub(super) struct GuildCopySender {
     pub(super) guilds: Guilds,
     pub(super) transport: Transport,
     pub(super) to: NodeId,
@@ -70,7 +70,7 @@ pub(super) struct CopySender {
 
 /// A copy that is being sent to the standby.
 struct SentCopy {
-    changes: mpsc::Receiver<CopyUpdate>,
+    changes: mpsc::Receiver<GuildCopyUpdate>,
     /// The shard's guilds, until all of them are sent.
     sending: Option<Sending>,
 }
@@ -102,7 +102,7 @@ enum StreamEnd {
     Broken,
 }
 
-impl CopySender {
+impl GuildCopySender {
     /// Sends copies for as long as there are shards that want them. Returns when the agent is gone.
     pub(super) async fn run(mut self) {
         let mut unserved_for = Duration::ZERO;
@@ -122,7 +122,7 @@ impl CopySender {
     async fn send_copies(&mut self) -> StreamEnd {
         let opened = self.transport.open(self.to, Protocol::Guilds, WITHIN).await;
         let Ok(mut stream) = opened else { return StreamEnd::Broken };
-        if stream.send(&encode(&CopyRequest::Keep), WITHIN).await.is_err() {
+        if stream.send(&encode(&GuildCopyRequest::Keep), WITHIN).await.is_err() {
             return refusal(stream.receive(WITHIN).await.err());
         }
         let now = Instant::now();
@@ -196,7 +196,7 @@ impl CopySender {
         if new.is_empty() {
             return Ok(());
         }
-        let ask = encode(&CopyRequest::Have(new.clone()));
+        let ask = encode(&GuildCopyRequest::Have(new.clone()));
         let asked = self.transport.request(self.to, Protocol::Guilds, &ask, WITHIN).await;
         let answer = asked.map_err(|error| match error {
             TransportError::Refused { reason: StreamRefused::NotServed, .. } => StreamEnd::Unserved,
@@ -296,17 +296,17 @@ impl StandbyStream {
         let mut is_lost = false;
         while !frame.is_full() && !is_lost {
             match copy.changes.try_recv() {
-                Ok(CopyUpdate::Change { payload, .. }) if payload.len() > PART_MAX => {
+                Ok(GuildCopyUpdate::Change { payload, .. }) if payload.len() > PART_MAX => {
                     is_lost = true
                 }
-                Ok(CopyUpdate::Change { name, sequence, payload, .. }) => {
+                Ok(GuildCopyUpdate::Change { name, sequence, payload, .. }) => {
                     let (name, payload) = (name.to_owned(), payload.as_str().to_owned());
                     frame.add(Item::Change { shard, name, sequence, payload });
                 }
-                Ok(CopyUpdate::Position { position, committed }) => {
+                Ok(GuildCopyUpdate::Position { position, committed }) => {
                     frame.add(Item::Position { shard, position, committed });
                 }
-                Ok(CopyUpdate::Lists) => frame.new_lists.push(shard),
+                Ok(GuildCopyUpdate::Lists) => frame.new_lists.push(shard),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => is_lost = true,
             }
@@ -410,7 +410,7 @@ mod tests {
         let wanted = watch::Sender::new(BTreeSet::from([SHARD]));
         let complete = watch::Sender::new(0);
         let mut counted = complete.subscribe();
-        let copy_sender = CopySender {
+        let copy_sender = GuildCopySender {
             guilds,
             transport,
             to: NodeId(2),

@@ -9,7 +9,7 @@ use super::{fetch::ask_reaches, lists::ask_held, others};
 use apolo_base::model::{NodeId, ShardId};
 use apolo_consensus::state::{Drain, State};
 use apolo_consensus::transport::Transport;
-use apolo_discord::guilds::{CopyPosition, Guilds};
+use apolo_discord::guilds::{GuildCopyPosition, Guilds};
 
 /// The longest wait. A fetch usually takes a fraction of a second.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -19,13 +19,13 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// This node's copies, which other nodes may still need. It keeps their files open.
 #[derive(Debug)]
-pub struct CopyHandover {
+pub struct GuildCopyHandover {
     pub(super) me: NodeId,
     pub(super) guilds: Guilds,
     pub(super) transport: Transport,
 }
 
-impl CopyHandover {
+impl GuildCopyHandover {
     /// Waits until no owner in this state needs a copy from this one.
     pub fn wait(&self, state: &State) -> impl Future<Output = ()> + use<> {
         let owners = others(state, self.me).into_iter().map(|owner| {
@@ -45,10 +45,10 @@ impl CopyHandover {
 }
 
 /// How far the copies of a node's shards have to reach.
-fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, CopyPosition)> {
+fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, GuildCopyPosition)> {
     let needs = state.all_owned_by(owner).filter_map(|(id, shard)| {
         let (session, position) = (shard.session()?.id.clone(), shard.checkpoint().sequence);
-        Some((state.key_of(id), CopyPosition { session, position }))
+        Some((state.key_of(id), GuildCopyPosition { session, position }))
     });
     needs.collect()
 }
@@ -57,7 +57,7 @@ async fn wait_for_owner(
     guilds: &Guilds,
     transport: &Transport,
     owner: NodeId,
-    mut needs: Vec<(ShardId, CopyPosition)>,
+    mut needs: Vec<(ShardId, GuildCopyPosition)>,
 ) {
     while !needs.is_empty() && is_connected(transport, owner) {
         let shards = needs.iter().map(|(shard, _)| *shard).collect();

@@ -9,12 +9,12 @@ const GUILD_MAX: usize = 80 * 1024 * 1024;
 
 /// Joins the parts of a copy.
 #[derive(Debug)]
-pub(super) struct CopyAssembler {
+pub(super) struct GuildCopyAssembler {
     filler: GuildFiller,
     partial: Vec<u8>,
 }
 
-impl CopyAssembler {
+impl GuildCopyAssembler {
     pub(super) const fn new(filler: GuildFiller) -> Self {
         Self { filler, partial: Vec::new() }
     }

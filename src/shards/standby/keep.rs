@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 use super::{
-    intake::CopyAssembler,
+    intake::GuildCopyAssembler,
     lists::{self, ListFetcher, ListFollower},
     message::{
-        CopyRequest, HeldLists, Item, Reaches, ReceivedPositions, decode, decode_keep_frame, encode,
+        GuildCopyRequest, HeldLists, Item, Reaches, ReceivedPositions, decode, decode_keep_frame,
+        encode,
     },
     sending::{Frame, SendProgress, Sending},
 };
@@ -29,7 +30,7 @@ const SHARDS_MAX: usize = apolo_base::model::SHARDS_MAX as usize;
 
 /// Serves the requests of other nodes.
 #[derive(Clone, Debug)]
-struct CopyServer {
+struct GuildCopyServer {
     me: NodeId,
     guilds: Guilds,
     states: watch::Receiver<Arc<State>>,
@@ -39,7 +40,7 @@ struct CopyServer {
 /// A copy that this node keeps for another one.
 struct KeptCopy {
     copy: GuildCopy,
-    intake: CopyAssembler,
+    intake: GuildCopyAssembler,
     position: Sequence,
     /// Whether all guilds have arrived.
     is_complete: bool,
@@ -61,35 +62,35 @@ pub(super) fn serve(
     guilds: Guilds,
     states: watch::Receiver<Arc<State>>,
 ) {
-    let server = CopyServer { me, guilds, states, lists: ListFetcher::new(transport.clone()) };
+    let server = GuildCopyServer { me, guilds, states, lists: ListFetcher::new(transport.clone()) };
     transport.register(Protocol::Guilds, move |peer: Peer, _: Protocol, stream: Stream| {
         let server = server.clone();
         async move { server.serve(&peer, stream).await }
     });
 }
 
-impl CopyServer {
+impl GuildCopyServer {
     async fn serve(&self, peer: &Peer, mut stream: Stream) {
         let Ok(Some(frame)) = stream.receive(FRAME_WITHIN).await else { return };
-        match decode::<CopyRequest>(&frame) {
-            Some(CopyRequest::Have(shards)) => {
+        match decode::<GuildCopyRequest>(&frame) {
+            Some(GuildCopyRequest::Have(shards)) => {
                 let answer = encode(&self.reaches(&shards).await);
                 let _ = stream.send(&answer, FRAME_WITHIN).await;
                 stream.finish();
             }
-            Some(CopyRequest::Fetch(shard)) => self.lend(shard, stream).await,
-            Some(CopyRequest::Keep) => {
+            Some(GuildCopyRequest::Fetch(shard)) => self.lend(shard, stream).await,
+            Some(GuildCopyRequest::Keep) => {
                 debug!(node = %peer.node, "keeps copies of another node's guilds");
                 self.receive_copies(peer.node, stream).await;
                 debug!(node = %peer.node, "no longer keeps copies of another node's guilds");
             }
-            Some(CopyRequest::HaveLists(shard)) => {
+            Some(GuildCopyRequest::HaveLists(shard)) => {
                 let ListStatus { has_lists, is_settled } = self.guilds.list_status(shard).await;
                 let answer = encode(&HeldLists { has_lists, is_settled });
                 let _ = stream.send(&answer, FRAME_WITHIN).await;
                 stream.finish();
             }
-            Some(CopyRequest::FetchLists { shard, since, have }) => {
+            Some(GuildCopyRequest::FetchLists { shard, since, have }) => {
                 let wanted = WantedLists { since: since.into(), have };
                 lists::send(self.guilds.lend_lists(shard, wanted).await, stream).await;
             }
@@ -168,7 +169,7 @@ impl CopyServer {
                 return None;
             }
             let copy = self.guilds.keep(shard, &reach.session, reach.position);
-            let intake = CopyAssembler::new(copy.reader().filler()?);
+            let intake = GuildCopyAssembler::new(copy.reader().filler()?);
             kept.insert(
                 shard,
                 KeptCopy {

@@ -16,7 +16,7 @@ use super::{
     fetch::ANSWER_WITHIN,
     give::BYTES_A_SECOND,
     keep::FRAME_WITHIN,
-    message::{CopyRequest, HeldLists, ListBatch, decode, encode},
+    message::{GuildCopyRequest, HeldLists, ListBatch, decode, encode},
     sending::PART_MAX,
 };
 use apolo_base::hooks::spawn_blocking;
@@ -120,7 +120,7 @@ impl ListFetcher {
     ) -> bool {
         let _turn = self.turn.acquire().await;
         let Some(WantedLists { since, have }) = guilds.wanted_lists().await else { return true };
-        let request = CopyRequest::FetchLists { shard, since: since.into(), have };
+        let request = GuildCopyRequest::FetchLists { shard, since: since.into(), have };
         let bytes = self.receive(node, &request, guilds, is_paced).await;
         debug!(shard = shard.number().0, %node, bytes, "has asked another node for lists of members");
         bytes.is_some()
@@ -130,7 +130,7 @@ impl ListFetcher {
     async fn receive(
         &self,
         node: NodeId,
-        request: &CopyRequest,
+        request: &GuildCopyRequest,
         guilds: &GuildReader,
         is_paced: bool,
     ) -> Option<usize> {
@@ -181,7 +181,7 @@ pub(super) async fn ask_held(
     node: NodeId,
     shard: ShardId,
 ) -> Option<HeldLists> {
-    let ask = encode(&CopyRequest::HaveLists(shard));
+    let ask = encode(&GuildCopyRequest::HaveLists(shard));
     match transport.request(node, Protocol::Guilds, &ask, ANSWER_WITHIN).await {
         Ok(answer) => decode(&answer),
         // It keeps no copies, or runs an older version.

@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use apolo_base::codec;
 use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
-use apolo_discord::guilds::CopyPosition;
+use apolo_discord::guilds::GuildCopyPosition;
 
 /// The version of the messages. A node with another version is treated as one that keeps no copies.
 const VERSION: u8 = 1;
 
 /// The first frame of a stream.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(super) enum CopyRequest {
+pub(super) enum GuildCopyRequest {
     /// Asks how far the peer's copies of these shards reach. The answer is [`Reaches`].
     Have(Vec<ShardId>),
     /// Asks for the peer's copy of a shard. The answer is a sequence of [`Item`]s that ends with [`Item::End`].
@@ -86,13 +86,13 @@ impl Item {
     }
 }
 
-impl From<CopyPosition> for Reach {
-    fn from(CopyPosition { session, position }: CopyPosition) -> Self {
+impl From<GuildCopyPosition> for Reach {
+    fn from(GuildCopyPosition { session, position }: GuildCopyPosition) -> Self {
         Self { session, position }
     }
 }
 
-impl From<Reach> for CopyPosition {
+impl From<Reach> for GuildCopyPosition {
     fn from(Reach { session, position }: Reach) -> Self {
         Self { session, position }
     }
@@ -116,7 +116,7 @@ pub(super) fn decode_keep_frame(bytes: &[u8]) -> Option<KeepFrame> {
 /// Reads any bytes as each of the messages.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
-    codec::fuzz::<CopyRequest>(bytes);
+    codec::fuzz::<GuildCopyRequest>(bytes);
     codec::fuzz::<Reaches>(bytes);
     codec::fuzz::<Item>(bytes);
     codec::fuzz::<ReceivedPositions>(bytes);
@@ -145,12 +145,12 @@ mod tests {
         let position = Item::Position { shard, position: up_to, committed: Sequence(2) };
 
         let fetch_lists =
-            CopyRequest::FetchLists { shard, since: reach.clone(), have: vec![guild] };
+            GuildCopyRequest::FetchLists { shard, since: reach.clone(), have: vec![guild] };
 
         let lines = [
-            line("have", &CopyRequest::Have(vec![ShardId(1), shard])),
-            line("fetch", &CopyRequest::Fetch(shard)),
-            line("keep", &CopyRequest::Keep),
+            line("have", &GuildCopyRequest::Have(vec![ShardId(1), shard])),
+            line("fetch", &GuildCopyRequest::Fetch(shard)),
+            line("keep", &GuildCopyRequest::Keep),
             line("reaches", &vec![(shard, reach)]),
             line("begin", &vec![begin]),
             line("records", &vec![records(false), records(true)]),
@@ -160,7 +160,7 @@ mod tests {
             line("let-go", &vec![Item::LetGo(shard)]),
             line("taken", &vec![(shard, Some(up_to)), (ShardId(1), None)]),
             line("new-lists", &(vec![Item::End(shard)], vec![shard])),
-            line("have-lists", &CopyRequest::HaveLists(shard)),
+            line("have-lists", &GuildCopyRequest::HaveLists(shard)),
             line("held-lists", &HeldLists { has_lists: true, is_settled: false }),
             line("fetch-lists", &fetch_lists),
             line("list-batch", &ListBatch { up_to, bytes: 5 }),
@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn messages_of_another_version_are_none() {
-        let mut bytes = encode(&CopyRequest::Keep);
+        let mut bytes = encode(&GuildCopyRequest::Keep);
         bytes[0] += 1;
 
-        assert_eq!(decode::<CopyRequest>(&bytes), None);
-        assert_eq!(decode::<CopyRequest>(&[]), None);
+        assert_eq!(decode::<GuildCopyRequest>(&bytes), None);
+        assert_eq!(decode::<GuildCopyRequest>(&[]), None);
     }
 }

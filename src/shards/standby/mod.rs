@@ -1,9 +1,9 @@
 //! Copies of a shard's guilds on other nodes, so that they are available when the shard moves.
 //!
 //! ```text
-//!  owner:     Guilds ── Feed ──▶ CopySender (one for each standby) ──▶ stream ──┐
-//!  standby:   Guilds ◀── GuildCopy ◀── CopyServer ◀─────────────────────────────┘
-//!  new owner: Guilds ◀── GuildFiller ◀── CopyFetcher ── asks all nodes, fetches from the best
+//!  owner:     Guilds ── Feed ──▶ GuildCopySender (one for each standby) ──▶ stream ──┐
+//!  standby:   Guilds ◀── GuildCopy ◀── GuildCopyServer ◀─────────────────────────────┘
+//!  new owner: Guilds ◀── GuildFiller ◀── GuildCopyFetcher ── asks all nodes, fetches from the best
 //! ```
 //!
 //! Each shard has one standby, which its owner chooses. The checkpoint waits for a standby that keeps up, so its copy
@@ -12,9 +12,9 @@
 //! A new owner resumes at once and fetches the copy in the meantime: from the old owner after a handoff, from the
 //! standby after a loss. A node that keeps no copies refuses the stream, and the owner chooses another one.
 //!
-//! Order of calls: `Copies::new` starts to serve other nodes. `Copies::arrange` is called with every report, and
-//! chooses the standbys. `Copies::fetch` is called when a shard has come here and its copy is incomplete.
-//! [`CopyHandover::wait`] is called before the node stops or leaves.
+//! Order of calls: `GuildCopies::new` starts to serve other nodes. `GuildCopies::arrange` is called with every report, and
+//! chooses the standbys. `GuildCopies::fetch` is called when a shard has come here and its copy is incomplete.
+//! [`GuildCopyHandover::wait`] is called before the node stops or leaves.
 //!
 //! A new owner resumes at once, but its checkpoint waits up to 2 s for its standby. After that it passes every other
 //! copy. If the owner then stopped before it had the guilds, no copy would fit any more, and the shard would need a survey.
@@ -35,7 +35,7 @@ mod lists;
 mod message;
 mod sending;
 
-pub use handover::CopyHandover;
+pub use handover::GuildCopyHandover;
 #[cfg(any(test, feature = "testing"))]
 pub use message::fuzz;
 
@@ -58,8 +58,8 @@ use apolo_consensus::state::{Drain, NodePresence, State};
 use apolo_consensus::transport::Transport;
 use apolo_discord::guilds::{GuildReader, Guilds};
 use choose::standby;
-use fetch::CopyFetcher;
-use give::CopySender;
+use fetch::GuildCopyFetcher;
+use give::GuildCopySender;
 use lists::ListFetcher;
 
 /// How many copies are fetched at the same time. Two are enough, because a copy takes a fraction of a second, and there
@@ -68,7 +68,7 @@ const FETCHES_MAX: usize = 2;
 
 /// Exchanges copies of guilds with other nodes.
 #[derive(Debug)]
-pub(crate) struct Copies {
+pub(crate) struct GuildCopies {
     me: NodeId,
     guilds: Guilds,
     transport: Transport,
@@ -88,7 +88,7 @@ struct Standby {
     _sending: AbortOnDropHandle<()>,
 }
 
-impl Copies {
+impl GuildCopies {
     /// Also starts to serve the requests of other nodes.
     pub(crate) fn new(
         me: NodeId,
@@ -144,7 +144,8 @@ impl Copies {
         let (unserved, unserved_until) = watch::channel(None);
         let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
         let (complete, is_complete) = watch::channel(0);
-        let copy_sender = CopySender { guilds, transport, to, wanted: shards, unserved, complete };
+        let copy_sender =
+            GuildCopySender { guilds, transport, to, wanted: shards, unserved, complete };
         let sending = AbortOnDropHandle::new(
             self.bots.spawn(vital("the task that sends copies of guilds", copy_sender.run())),
         );
@@ -160,7 +161,7 @@ impl Copies {
     ) -> AbortOnDropHandle<bool> {
         let (me, transport, states) = (self.me, self.transport.clone(), self.states.clone());
         let turns = Arc::clone(&self.fetches);
-        let fetcher = CopyFetcher { me, transport, states, shard, session, guilds, turns };
+        let fetcher = GuildCopyFetcher { me, transport, states, shard, session, guilds, turns };
         AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
     }
 
@@ -172,9 +173,9 @@ impl Copies {
     }
 
     /// For the end of this node.
-    pub(crate) fn handover(&self) -> CopyHandover {
+    pub(crate) fn handover(&self) -> GuildCopyHandover {
         let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
-        CopyHandover { me: self.me, guilds, transport }
+        GuildCopyHandover { me: self.me, guilds, transport }
     }
 }
 

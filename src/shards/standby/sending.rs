@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_large_record_goes_in_parts() {
         let snapshot = Snapshot {
-            held: apolo_discord::guilds::CopyPosition {
+            held: apolo_discord::guilds::GuildCopyPosition {
                 session: apolo_base::model::SessionId(String::new()),
                 position: Sequence(1),
             },

@@ -13,7 +13,7 @@ use apolo_ports::api::ChangeResult;
 use apolo_services::jobs::Jobs;
 use apolo_shards::agent::JOBS_WITHIN;
 use apolo_shards::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
-use apolo_shards::standby::CopyHandover;
+use apolo_shards::standby::GuildCopyHandover;
 
 /// How long the other nodes may take to take the shards over. Handlers run for at most 8 s, but a drain moves all
 /// shards.
@@ -64,7 +64,7 @@ pub(in crate::app::node) async fn leave(
     raft: &RaftHandle,
     admin: &AdminServer,
     jobs: &Jobs,
-    handover: Option<&CopyHandover>,
+    handover: Option<&GuildCopyHandover>,
     me: NodeId,
 ) -> Result<(), String> {
     info!("leaving the cluster: handing off shards");
@@ -87,7 +87,7 @@ async fn give_all_away(
     raft: &RaftHandle,
     admin: &AdminServer,
     jobs: &Jobs,
-    handover: Option<&CopyHandover>,
+    handover: Option<&GuildCopyHandover>,
     me: NodeId,
 ) -> Result<(), String> {
     let drain = Command::DrainNode { node: me, wanted: true };
@@ -121,7 +121,7 @@ pub(super) struct RemovalFailure {
 pub(super) async fn let_go(
     raft: &RaftHandle,
     admin: &AdminServer,
-    handover: Option<&CopyHandover>,
+    handover: Option<&GuildCopyHandover>,
     me: NodeId,
 ) -> Result<(), RemovalFailure> {
     // The others talk to no removed node, so they must have its guilds first.

@@ -7,7 +7,7 @@ use super::{MemberRequest, block::user_of};
 use crate::guilds::{
     GuildReader,
     change::json::{elements, field},
-    queue::CopyWork,
+    queue::GuildCopyWork,
 };
 use apolo_base::model::{GuildId, Sequence};
 
@@ -40,7 +40,7 @@ impl GuildReader {
         let whole = spawn_blocking(move || list.put_into(&guild).ok()).await;
         match whole.ok().flatten() {
             Some(guild) if self.has_presences() => {
-                self.ask(|answer| CopyWork::Presences { id, guild, answer }).await
+                self.ask(|answer| GuildCopyWork::Presences { id, guild, answer }).await
             }
             Some(guild) => Some(guild),
             None => {

@@ -6,8 +6,8 @@ use tokio::sync::oneshot;
 
 use super::{MemberList, MemberLists, MemberWork, file::MemberFile};
 use crate::guilds::{
-    CopyPosition, GuildReader, Guilds,
-    queue::{CopyId, CopyWork},
+    GuildCopyPosition, GuildReader, Guilds,
+    queue::{GuildCopyId, GuildCopyWork},
 };
 use apolo_base::model::{GuildId, Sequence, ShardId};
 
@@ -24,7 +24,7 @@ pub const LIST_BATCH_BYTES_MAX: usize = BATCH_FULL + 2 * LIST_BYTES_MAX as usize
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct WantedLists {
     /// They must reach at least this far.
-    pub since: CopyPosition,
+    pub since: GuildCopyPosition,
     /// The guilds whose lists it has already.
     pub have: Vec<GuildId>,
 }
@@ -69,7 +69,10 @@ impl Guilds {
         ask: impl FnOnce(oneshot::Sender<T>) -> ListRequest,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.writer.as_ref()?.queue.push(CopyId::NONE, CopyWork::LendLists(shard, ask(answer)));
+        self.writer
+            .as_ref()?
+            .queue
+            .push(GuildCopyId::NONE, GuildCopyWork::LendLists(shard, ask(answer)));
         answered.await.ok()
     }
 }
@@ -77,24 +80,24 @@ impl Guilds {
 impl GuildReader {
     /// The lists to fetch from another node. `None` if the copy takes none. Call [`Self::end_lists`] afterwards.
     pub async fn wanted_lists(&self) -> Option<WantedLists> {
-        self.ask(|answer| CopyWork::Members(MemberWork::Want(answer))).await?
+        self.ask(|answer| GuildCopyWork::Members(MemberWork::Want(answer))).await?
     }
 
     /// Adds what [`LentLists::read`] has returned on another node. Returns whether the copy takes more of them.
     pub async fn add_lists(&self, up_to: Sequence, records: Vec<u8>) -> bool {
-        let add = |answer| CopyWork::Members(MemberWork::Add { up_to, records, answer });
+        let add = |answer| GuildCopyWork::Members(MemberWork::Add { up_to, records, answer });
         self.ask(add).await.unwrap_or_default()
     }
 
     /// Waits briefly while lists are on their way. discord.py would request each list that its guilds lack, and sends
     /// only 110 requests a minute even to a node.
     pub async fn await_lists(&self) {
-        self.ask(|answer| CopyWork::Members(MemberWork::AwaitArrival(answer))).await;
+        self.ask(|answer| GuildCopyWork::Members(MemberWork::AwaitArrival(answer))).await;
     }
 
     /// Notes that no more lists are on their way.
     pub fn end_lists(&self) {
-        self.push(CopyWork::Members(MemberWork::EndArrival));
+        self.push(GuildCopyWork::Members(MemberWork::EndArrival));
     }
 }
 
@@ -119,7 +122,7 @@ impl ListRequest {
 
 impl LentLists {
     fn left_at(path: &Path, wanted: &WantedLists) -> Option<Self> {
-        let CopyPosition { session, position } = &wanted.since;
+        let GuildCopyPosition { session, position } = &wanted.since;
         let mut file = MemberFile::open(path, session, *position).ok()??;
         Self::of(&mut file, &wanted.have).ok()
     }

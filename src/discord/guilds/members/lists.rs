@@ -19,13 +19,13 @@ use super::{
     list::MemberList,
 };
 use crate::guilds::{
-    CopyPosition,
+    GuildCopyPosition,
     change::{
         json::checked_data,
         table::{Change, DispatchEffect},
     },
     damage::FileKind,
-    queue::CopyWork,
+    queue::GuildCopyWork,
     shard::id,
 };
 use apolo_base::log::warn;
@@ -166,9 +166,9 @@ impl MemberLists {
     }
 
     /// Applies the work on a copy to the lists.
-    pub(in crate::guilds) fn follow(&mut self, work: &CopyWork) {
+    pub(in crate::guilds) fn follow(&mut self, work: &GuildCopyWork) {
         match work {
-            CopyWork::AwaitStandby { checkpoint, .. } => {
+            GuildCopyWork::AwaitStandby { checkpoint, .. } => {
                 // The copy may have been opened at an earlier event, but Discord repeats only those after the checkpoint.
                 if self.position < *checkpoint {
                     self.clear();
@@ -176,17 +176,19 @@ impl MemberLists {
                 }
                 (self.arrival, self.is_replaying) = (Some(ListArrival::new(self.position)), true);
             }
-            CopyWork::Begin(session) => {
+            GuildCopyWork::Begin(session) => {
                 (self.arrival, self.is_replaying) = (None, false);
                 self.begin(Some(session.clone()), Sequence::default());
             }
-            CopyWork::Miss(sequence) => self.begin(self.session.clone(), *sequence),
-            CopyWork::Omit(last) if self.position < *last => {
+            GuildCopyWork::Miss(sequence) => self.begin(self.session.clone(), *sequence),
+            GuildCopyWork::Omit(last) if self.position < *last => {
                 self.begin(self.session.clone(), *last)
             }
-            CopyWork::Take { effect, sequence, payload } => self.take(*effect, *sequence, payload),
-            CopyWork::Pass(sequence) => self.position = self.position.max(*sequence),
-            CopyWork::Commit(checkpoint) => self.commit(*checkpoint),
+            GuildCopyWork::Take { effect, sequence, payload } => {
+                self.take(*effect, *sequence, payload)
+            }
+            GuildCopyWork::Pass(sequence) => self.position = self.position.max(*sequence),
+            GuildCopyWork::Commit(checkpoint) => self.commit(*checkpoint),
             _ => {}
         }
     }
@@ -367,7 +369,7 @@ impl MemberLists {
         let (session, position) = (self.session.clone()?, self.arrival.as_ref()?.since);
         let guilds = self.file.iter().flat_map(MemberFile::guilds);
         let have = guilds.filter(|guild| self.has(*guild)).collect();
-        Some(WantedLists { since: CopyPosition { session, position }, have })
+        Some(WantedLists { since: GuildCopyPosition { session, position }, have })
     }
 
     /// Adds lists from another node, and applies the events that they lack. Returns `false` if they can't be used.
@@ -413,7 +415,7 @@ impl MemberLists {
 
     /// The lists that another node wants, if they reach far enough.
     pub(super) fn lend(&mut self, wanted: &WantedLists) -> Option<LentLists> {
-        let CopyPosition { session, position } = &wanted.since;
+        let GuildCopyPosition { session, position } = &wanted.since;
         let fits = self.session.as_ref() == Some(session) && self.position >= *position;
         let file = self.file.as_mut().filter(|_| fits)?;
         let lent = file.seal(self.position).and_then(|()| LentLists::of(file, &wanted.have));

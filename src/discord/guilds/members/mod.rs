@@ -45,7 +45,7 @@ pub use list::MemberList;
 pub(super) use lists::{MemberLists, MemberWork};
 pub use request::MemberRequest;
 
-use super::{GuildReader, queue::CopyWork};
+use super::{GuildReader, queue::GuildCopyWork};
 use apolo_base::model::{GuildId, Sequence, ShardId};
 
 /// The most bytes that the lists of a node may have. At 64 bytes for a member, this is enough for 16 million members.
@@ -90,14 +90,14 @@ impl GuildReader {
 
     /// Drops a list, because it can't be read.
     pub fn forget_members(&self, guild: GuildId) {
-        self.push(CopyWork::Members(MemberWork::Forget(guild)));
+        self.push(GuildCopyWork::Members(MemberWork::Forget(guild)));
     }
 
     async fn ask_members(
         &self,
         work: impl FnOnce(oneshot::Sender<Option<MemberList>>) -> MemberWork,
     ) -> Option<MemberList> {
-        let ask = |answer| CopyWork::Members(work(answer));
+        let ask = |answer| GuildCopyWork::Members(work(answer));
         tokio::select! {
             biased;
             // A handler may be waiting for the members, and Discord has them too.

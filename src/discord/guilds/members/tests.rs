@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{LentLists, ListRequest, MemberList, MemberLists, MemberWork, path};
-use crate::guilds::{change::table::effect, queue::CopyWork};
+use crate::guilds::{change::table::effect, queue::GuildCopyWork};
 use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 const SHARD: ShardId = ShardId(3);
@@ -118,7 +118,7 @@ impl Scene {
 
     fn take(&mut self, sequence: u64, name: &str, payload: String) {
         let (effect, sequence) = (effect(name), Sequence(sequence));
-        self.lists.follow(&CopyWork::Take { effect, sequence, payload: payload.into() });
+        self.lists.follow(&GuildCopyWork::Take { effect, sequence, payload: payload.into() });
     }
 
     fn ask(&mut self, guild: u64, before: u64, nonce: Option<&str>) -> Option<MemberList> {
@@ -158,7 +158,7 @@ impl Scene {
         let old = mem::replace(&mut self.folder, TempDir::new().unwrap());
         let (session, checkpoint) = (SessionId(self.session.clone()), Sequence(self.committed));
         self.lists = MemberLists::open(SHARD, self.path(), Some(session), checkpoint, false);
-        self.lists.follow(&CopyWork::AwaitStandby { checkpoint, events_max: 1 });
+        self.lists.follow(&GuildCopyWork::AwaitStandby { checkpoint, events_max: 1 });
         old
     }
 
@@ -265,7 +265,7 @@ impl Scene {
             }
             Step::Commit(part) => {
                 self.committed += (self.sequence - self.committed) * u64::from(*part) / 255;
-                self.lists.follow(&CopyWork::Commit(Sequence(self.committed)));
+                self.lists.follow(&GuildCopyWork::Commit(Sequence(self.committed)));
             }
             Step::Tidy => {
                 self.lists.flush();
@@ -289,7 +289,7 @@ impl Scene {
                 (self.sequence, self.committed) = (0, 0);
                 self.sent.clear();
                 self.model.known.clear();
-                self.lists.follow(&CopyWork::Begin(SessionId(self.session.clone())));
+                self.lists.follow(&GuildCopyWork::Begin(SessionId(self.session.clone())));
             }
         }
     }
@@ -474,7 +474,7 @@ impl Scene {
 fn a_list_that_may_lack_an_event_is_refused() {
     let (mut scene, mut lent) = moved();
 
-    scene.lists.follow(&CopyWork::Omit(lent.up_to.next()));
+    scene.lists.follow(&GuildCopyWork::Omit(lent.up_to.next()));
 
     assert!(!scene.add(lent.up_to, lent.read()));
     assert!(scene.ask(5, NEWEST, None).is_none());
@@ -484,7 +484,9 @@ fn a_list_that_may_lack_an_event_is_refused() {
 fn a_list_that_ends_before_the_checkpoint_is_refused() {
     let (mut scene, mut lent) = moved();
 
-    scene.lists.follow(&CopyWork::AwaitStandby { checkpoint: lent.up_to.next(), events_max: 1 });
+    scene
+        .lists
+        .follow(&GuildCopyWork::AwaitStandby { checkpoint: lent.up_to.next(), events_max: 1 });
 
     assert!(!scene.add(lent.up_to, lent.read()));
 }

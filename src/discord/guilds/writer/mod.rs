@@ -24,10 +24,10 @@ use super::{
     change::json::field,
     cleanup::CleanupSchedule,
     damage::FileKind,
-    lend::{CopyPosition, StandbyRequest},
+    lend::{GuildCopyPosition, StandbyRequest},
     members::{self, MemberLists},
     open_copy::OpenCopy,
-    queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
+    queue::{GATHERED_FOR, GATHERED_ITEMS_MAX, GuildCopyId, GuildCopyWork, WorkQueue},
     shard::ShardCopy,
     stall::StepTimer,
     volatile,
@@ -59,16 +59,16 @@ const UNKNOWN_NAMES_MAX: usize = 64;
 /// Returns how many bytes are free on the disk of a folder.
 pub(super) type FreeBytes = Box<dyn Fn(&Path) -> io::Result<u64> + Send>;
 
-pub(super) struct CopyWriter {
+pub(super) struct GuildCopyWriter {
     folder: PathBuf,
     free_bytes: FreeBytes,
-    copies: BTreeMap<CopyId, OpenCopy>,
+    copies: BTreeMap<GuildCopyId, OpenCopy>,
     /// Files without an open copy, and when to delete them.
     unused: BTreeMap<ShardId, Instant>,
     /// Files without an open copy that another node is reading.
     lent: BTreeMap<ShardId, ShardCopy>,
     /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
-    promised: BTreeMap<ShardId, CopyPosition>,
+    promised: BTreeMap<ShardId, GuildCopyPosition>,
     sets: OpenSets,
     packs_changes: bool,
     /// Whether the disk could take all obsolete bytes again, when it was last checked.
@@ -98,7 +98,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How many bytes are read each time. That takes about a millisecond, and covers a million guilds in an hour.
 const CHECKED_AT_ONCE: u64 = 1024 * 1024;
 
-impl CopyWriter {
+impl GuildCopyWriter {
     pub(super) fn new(folder: PathBuf, free_bytes: FreeBytes) -> Self {
         Self {
             folder,
@@ -148,7 +148,11 @@ impl CopyWriter {
     }
 
     /// Does the work that has come within `patience`. Returns `false` once the queue is closed.
-    fn turn(&mut self, work: Option<Vec<(CopyId, CopyWork)>>, patience: Duration) -> bool {
+    fn turn(
+        &mut self,
+        work: Option<Vec<(GuildCopyId, GuildCopyWork)>>,
+        patience: Duration,
+    ) -> bool {
         let is_over = work.is_none();
         let is_much = work.as_ref().is_some_and(|work| work.len() >= GATHERED_ITEMS_MAX);
         for (id, work) in work.into_iter().flatten() {
@@ -169,35 +173,37 @@ impl CopyWriter {
         !is_over
     }
 
-    fn work(&mut self, id: CopyId, work: CopyWork) {
-        if let CopyWork::Open { shard, session, checkpoint, written, standing, is_standby } = work {
+    fn work(&mut self, id: GuildCopyId, work: GuildCopyWork) {
+        if let GuildCopyWork::Open { shard, session, checkpoint, written, standing, is_standby } =
+            work
+        {
             let kept = OpenCopy::new(shard, session, checkpoint, written, standing, is_standby);
             self.open(id, kept);
             return;
         }
-        if let CopyWork::Lend(shard, lend) = work {
+        if let GuildCopyWork::Lend(shard, lend) = work {
             self.lend(shard, lend);
             return;
         }
-        if let CopyWork::LendLists(shard, request) = work {
+        if let GuildCopyWork::LendLists(shard, request) = work {
             let kept = self.copies.values_mut().find(|kept| kept.shard == shard);
             let open = kept.and_then(|kept| kept.members.as_mut());
             request.answer(&members::path(&self.folder, shard), open);
             return;
         }
-        if let CopyWork::NoteSets(sets) = work {
+        if let GuildCopyWork::NoteSets(sets) = work {
             self.sets = sets;
             return;
         }
-        if matches!(work, CopyWork::PackChanges) {
+        if matches!(work, GuildCopyWork::PackChanges) {
             self.packs_changes = true;
             return;
         }
-        if matches!(work, CopyWork::Close) {
+        if matches!(work, GuildCopyWork::Close) {
             self.close(id);
             return;
         }
-        if let CopyWork::Members(work) = work {
+        if let GuildCopyWork::Members(work) = work {
             let is_standby = self.copies.get(&id).is_some_and(|kept| kept.is_standby);
             let has_room = self.has_room_for_members(is_standby);
             if let Some(lists) = self.copies.get_mut(&id).and_then(|kept| kept.members.as_mut()) {
@@ -205,7 +211,7 @@ impl CopyWriter {
             }
             return;
         }
-        if let CopyWork::Unknown { name, payload } = work {
+        if let GuildCopyWork::Unknown { name, payload } = work {
             self.count_unknown(name, &payload);
             return;
         }
@@ -217,7 +223,7 @@ impl CopyWriter {
         }
     }
 
-    fn open(&mut self, id: CopyId, mut kept: OpenCopy) {
+    fn open(&mut self, id: GuildCopyId, mut kept: OpenCopy) {
         let shard = kept.shard;
         // A file must only have one writer.
         let before = self.copies.iter().find(|(_, kept)| kept.shard == shard).map(|(id, _)| *id);
@@ -275,7 +281,7 @@ impl CopyWriter {
         }
     }
 
-    fn close(&mut self, id: CopyId) {
+    fn close(&mut self, id: GuildCopyId) {
         let Some(mut kept) = self.copies.remove(&id) else { return };
         self.unused.insert(kept.shard, Instant::now() + UNUSED_KEPT);
         kept.members.iter_mut().for_each(MemberLists::flush);
@@ -310,7 +316,7 @@ impl CopyWriter {
     /// Changes a copy's files, unless the copies are suspended.
     fn write<T>(
         &mut self,
-        id: CopyId,
+        id: GuildCopyId,
         change: impl FnOnce(&mut OpenCopy) -> io::Result<T>,
     ) -> Option<T> {
         let kept = self.copies.get_mut(&id).filter(|_| self.given_up.is_none())?;
@@ -353,7 +359,7 @@ impl CopyWriter {
     }
 
     /// Handles an error with a file. The copy forgets everything that was not written.
-    fn fail(&mut self, id: CopyId, error: &io::Error) {
+    fn fail(&mut self, id: GuildCopyId, error: &io::Error) {
         if let Some(kept) = self.copies.get_mut(&id) {
             let shard = kept.shard;
             kept.has_gap = true;

@@ -4,13 +4,13 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::CopyWriter;
+use super::GuildCopyWriter;
 use crate::guilds::queue::{GATHERED_FOR, WorkQueue};
 
 /// How often the task looks at the queue, whose bell only wakes threads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-impl CopyWriter {
+impl GuildCopyWriter {
     /// Works until the queue is closed. The disk always has room, so that the machine can't change a run.
     pub(in crate::guilds) async fn run_simulated(folder: PathBuf, queue: Arc<WorkQueue>) {
         let mut writer = Self::new(folder, Box::new(|_| Ok(u64::MAX)));

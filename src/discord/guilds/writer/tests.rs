@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use super::*;
 use crate::guilds::{
     change::table::effect,
-    queue::{CopyCondition, WriteProgress},
+    queue::{GuildCopyCondition, WriteProgress},
 };
 use apolo_base::model::{GuildId, Sequence, SessionId};
 
@@ -25,11 +25,11 @@ const GUILD: GuildId = GuildId(5);
 struct Scene {
     folder: TempDir,
     free: Arc<AtomicU64>,
-    writer: CopyWriter,
+    writer: GuildCopyWriter,
     queue: WorkQueue,
-    id: CopyId,
+    id: GuildCopyId,
     written: watch::Receiver<WriteProgress>,
-    standing: watch::Receiver<CopyCondition>,
+    standing: watch::Receiver<GuildCopyCondition>,
 }
 
 impl Scene {
@@ -37,11 +37,13 @@ impl Scene {
         let (folder, queue) = (TempDir::new().unwrap(), WorkQueue::default());
         let free = Arc::new(AtomicU64::new(u64::MAX));
         let shown = Arc::clone(&free);
-        let writer =
-            CopyWriter::new(folder.path().to_owned(), Box::new(move |_| Ok(shown.load(SeqCst))));
+        let writer = GuildCopyWriter::new(
+            folder.path().to_owned(),
+            Box::new(move |_| Ok(shown.load(SeqCst))),
+        );
         let written = watch::Sender::new(WriteProgress::GivenUp).subscribe();
         let id = queue.new_copy();
-        let standing = watch::Sender::new(CopyCondition::Opening).subscribe();
+        let standing = watch::Sender::new(GuildCopyCondition::Opening).subscribe();
         Self { folder, free, writer, queue, id, written, standing }
     }
 
@@ -54,13 +56,13 @@ impl Scene {
     }
 
     fn open_as(&mut self, is_standby: bool) {
-        let standing = watch::Sender::new(CopyCondition::Opening);
+        let standing = watch::Sender::new(GuildCopyCondition::Opening);
         self.standing = standing.subscribe();
         let sender = watch::Sender::new(WriteProgress::GivenUp);
         self.written = sender.subscribe();
         self.id = self.queue.new_copy();
         let session = Some(SessionId("a".to_owned()));
-        let open = CopyWork::Open {
+        let open = GuildCopyWork::Open {
             shard: SHARD,
             session,
             checkpoint: Sequence::default(),
@@ -74,7 +76,7 @@ impl Scene {
     fn take(&mut self, name: &str, sequence: u64, data: &str) {
         let payload = Arc::new(format!(r#"{{"d":{data}}}"#));
         let sequence = Sequence(sequence);
-        self.writer.work(self.id, CopyWork::Take { effect: effect(name), sequence, payload });
+        self.writer.work(self.id, GuildCopyWork::Take { effect: effect(name), sequence, payload });
     }
 
     fn begin(&mut self) {
@@ -113,7 +115,7 @@ impl Scene {
     }
 
     fn is_lacking(&self) -> bool {
-        *self.standing.borrow() == CopyCondition::Lacking
+        *self.standing.borrow() == GuildCopyCondition::Lacking
     }
 
     fn fits(&mut self, checkpoint: u64) -> bool {
@@ -172,7 +174,7 @@ fn a_pause_in_which_no_guild_changed_costs_nothing() {
     scene.begin();
 
     scene.look(0);
-    scene.writer.work(scene.id, CopyWork::Pass(Sequence(7)));
+    scene.writer.work(scene.id, GuildCopyWork::Pass(Sequence(7)));
     scene.look(u64::MAX);
 
     assert_eq!(*scene.written.borrow(), up_to(7));
@@ -232,7 +234,7 @@ fn a_copy_that_lost_a_dispatch_says_so_after_a_restart() {
     scene.open();
     scene.begin();
 
-    scene.writer.work(scene.id, CopyWork::Miss(Sequence(3)));
+    scene.writer.work(scene.id, GuildCopyWork::Miss(Sequence(3)));
 
     assert!(!scene.fits(3));
 }
@@ -256,7 +258,7 @@ fn a_copy_is_whole_as_soon_as_it_can_show_ready() {
 
     scene.take("READY", 1, r#"{"user":{"id":"1"},"guilds":[]}"#);
 
-    assert_eq!(*scene.standing.borrow(), CopyCondition::Whole { fills: 0 });
+    assert_eq!(*scene.standing.borrow(), GuildCopyCondition::Whole { fills: 0 });
 }
 
 #[test]
@@ -296,7 +298,7 @@ fn damage_in_an_obsolete_record_costs_no_guild() {
     let mut scene = whole();
     scene.damage();
     scene.take("GUILD_CREATE", 3, r#"{"id":"5","name":"b"}"#);
-    scene.writer.work(scene.id, CopyWork::Commit(Sequence(3)));
+    scene.writer.work(scene.id, GuildCopyWork::Commit(Sequence(3)));
 
     scene.check();
 
@@ -325,7 +327,7 @@ fn the_lists_of_a_shard_that_has_left_make_room_before_the_guilds_do() {
     let mut scene = Scene::new();
     scene.open();
     scene.begin();
-    scene.writer.work(scene.id, CopyWork::Close);
+    scene.writer.work(scene.id, GuildCopyWork::Close);
     let lists = members::path(scene.folder.path(), SHARD);
     fs::write(&lists, "").unwrap();
 

@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Agent, Progress, shard::RunningShard};
-use crate::standby::{Copies, CopyHandover};
+use crate::standby::{GuildCopies, GuildCopyHandover};
 use apolo_base::log::{info, warn};
 use apolo_base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
 use apolo_consensus::state::State;
@@ -93,8 +93,8 @@ impl Agent {
     }
 
     /// The guilds that other nodes may need from this one before it ends.
-    pub fn handover(&self) -> Option<CopyHandover> {
-        self.copies.as_ref().map(Copies::handover)
+    pub fn handover(&self) -> Option<GuildCopyHandover> {
+        self.copies.as_ref().map(GuildCopies::handover)
     }
 
     /// Starts the surveys that are due, and handles those that have ended.
@@ -162,7 +162,7 @@ impl RunningShard {
     }
 
     /// Asks the other nodes for the guilds as soon as the guild copy becomes incomplete.
-    fn fetch(&mut self, copies: &Copies, session: Option<&Session>) {
+    fn fetch(&mut self, copies: &GuildCopies, session: Option<&Session>) {
         let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
             surveyed.fetching = None;
