@@ -24,18 +24,18 @@ pub(super) struct WantedConfig {
     /// Whether `--intents` is set.
     pub(super) names_intents: bool,
     /// `--new-sessions`: the operator confirms a change and its cost.
-    pub(in crate::app::node) reshard: bool,
+    pub(in crate::app::node) new_sessions: bool,
 }
 
 impl WantedConfig {
-    pub(in crate::app::node) fn of(config: &Config, reshard: bool) -> Self {
+    pub(in crate::app::node) fn of(config: &Config, new_sessions: bool) -> Self {
         Self {
             total: config.total_shards,
             guilds_per_shard: config.guilds_per_shard,
             intents: config.intents.bits(),
             keeps_intents: config.takes_bots_intents,
             names_intents: config.origin("intents") != Origin::Default,
-            reshard,
+            new_sessions,
         }
     }
 }
@@ -167,7 +167,7 @@ pub(super) fn change(
     if cluster_config == fixed {
         return Ok(None);
     }
-    if wanted.reshard {
+    if wanted.new_sessions {
         Ok(Some(cluster_config))
     } else {
         Err(differs(fixed, cluster_config, limits))
@@ -177,7 +177,9 @@ pub(super) fn change(
 /// The settings without those that a resharding has outdated. Manifests often keep them, which must not stop a node.
 pub(super) fn without_outdated(wanted: WantedConfig, state: &State) -> WantedConfig {
     let former = &state.resharding().former;
-    let Some(fixed) = state.cluster_config().filter(|_| !wanted.reshard) else { return wanted };
+    let Some(fixed) = state.cluster_config().filter(|_| !wanted.new_sessions) else {
+        return wanted;
+    };
     let had_total = former.iter().any(|it| Some(it.total) == wanted.total);
     let had_intents = !wanted.keeps_intents && former.iter().any(|it| it.intents == wanted.intents);
     WantedConfig {
@@ -276,7 +278,7 @@ mod tests {
         intents: 1,
         keeps_intents: false,
         names_intents: true,
-        reshard: false,
+        new_sessions: false,
     };
 
     fn total(shards: u32) -> ShardTotal {
@@ -375,7 +377,7 @@ mod tests {
         assert!(error.contains("uses 32 of the 900 identifies"), "{error}");
         assert!(error.contains("--new-sessions"), "{error}");
 
-        let meant = WantedConfig { reshard: true, ..wanted };
+        let meant = WantedConfig { new_sessions: true, ..wanted };
         assert_eq!(change(cluster_config(16), &meant, None), Ok(Some(cluster_config(32))));
     }
 

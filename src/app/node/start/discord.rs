@@ -83,11 +83,15 @@ struct BotAnswer {
 const COUNTS_MAX: usize = 5;
 
 impl DiscordApi {
-    pub(in crate::app::node) fn new(rest: DiscordRest, config: &Config, reshard: bool) -> Self {
+    pub(in crate::app::node) fn new(
+        rest: DiscordRest,
+        config: &Config,
+        new_sessions: bool,
+    ) -> Self {
         Self {
             rest: Arc::new(rest),
             hosts: Hosts::of_api(&config.discord_api),
-            wanted: WantedConfig::of(config, reshard),
+            wanted: WantedConfig::of(config, new_sessions),
             change: None,
             answered: false,
             may_unhalt: true,
@@ -120,7 +124,8 @@ impl DiscordApi {
             if let Some(fixed) = before.cluster_config() {
                 // An error here needs no answer from Discord, so the shards do not wait for one.
                 let free = cluster_config::is_free(&before, raft.id());
-                let wanted = WantedConfig { reshard: self.wanted.reshard || free, ..self.wanted };
+                let wanted =
+                    WantedConfig { new_sessions: self.wanted.new_sessions || free, ..self.wanted };
                 let current = cluster_config::without_outdated(wanted, &before);
                 if (current.total, current.intents) != (wanted.total, wanted.intents) {
                     warn!(total = %fixed.total, intents = fixed.intents, "--total-shards or --intents is from before `apolo reshard`, and is ignored; update it");
@@ -185,7 +190,7 @@ impl DiscordApi {
 
     /// Whether the node was started with `--new-sessions`.
     pub(in crate::app::node) const fn renews_sessions(&self) -> bool {
-        self.wanted.reshard
+        self.wanted.new_sessions
     }
 
     /// Keeps the limits and the recommended number of shards up to date until `stop`. Returns early if the token
