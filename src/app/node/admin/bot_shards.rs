@@ -25,12 +25,12 @@ use apolo_shards::held::HoldOutcome;
 #[derive(Clone, Debug)]
 pub(in crate::app::node) struct OwnGateway {
     /// `None` if the port is closed.
-    pub(in crate::app::node) address: Option<SocketAddr>,
-    pub(in crate::app::node) last_refusal: Option<LastRefusal>,
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) last_refusal: Option<LastRefusal>,
     /// `None` if the node handles its events itself.
-    pub(in crate::app::node) backlogs: Option<Backlogs>,
-    pub(in crate::app::node) connections: SupervisedConnections,
-    pub(in crate::app::node) host: super::copies::OwnHost,
+    pub(crate) backlogs: Option<Backlogs>,
+    pub(crate) connections: SupervisedConnections,
+    pub(crate) host: super::copies::OwnHost,
 }
 
 /// A node's part of the backlogs, as it tells other nodes.
@@ -39,7 +39,7 @@ pub(in crate::app::node) struct OwnGateway {
 pub(super) struct NodeBacklogs {
     pub(super) is_serving: bool,
     /// By the number of the bot shard. Those without waiting or dropped events are left out.
-    pub(in crate::app::node) parts: BTreeMap<u32, BacklogView>,
+    pub(crate) parts: BTreeMap<u32, BacklogView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held: Option<HeldView>,
     /// The bot shards whose connections there have all closed. The claims say so only after a commit, and a node that

@@ -21,10 +21,10 @@ pub(super) struct ExtraGauges {
     /// How long the node may still run shards if its lease is not renewed. `None` if there is no limit.
     pub(super) lease_left: Option<Duration>,
     /// The index of the last applied log entry.
-    pub(in crate::app::node) applied: u64,
+    pub(crate) applied: u64,
     /// When the certificate expires.
     pub(super) certificate_until: UnixMillis,
-    pub(in crate::app::node) now: UnixMillis,
+    pub(crate) now: UnixMillis,
 }
 
 /// Sets the gauges of a node that is still starting, so that alerts can find it.

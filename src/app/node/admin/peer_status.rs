@@ -102,13 +102,13 @@ pub(super) struct PeerReport {
     pub(super) version: String,
     pub(super) commit: Option<String>,
     pub(super) uptime_ms: u64,
-    pub(in crate::app::node) applied: LogIndex,
+    pub(crate) applied: LogIndex,
     pub(super) round_trip: Duration,
     at: Instant,
     /// The shards that run on the node.
-    pub(in crate::app::node) rows: BTreeMap<ShardId, ShardRow>,
+    pub(crate) rows: BTreeMap<ShardId, ShardRow>,
     /// The number of bot shards that the node was asked about, and its answer.
-    pub(in crate::app::node) backlogs: Option<(ShardTotal, NodeBacklogs)>,
+    pub(crate) backlogs: Option<(ShardTotal, NodeBacklogs)>,
     pub(super) rest: Option<RestView>,
 }
 
@@ -116,8 +116,8 @@ pub(super) struct PeerReport {
 #[derive(Debug, Default)]
 pub(super) struct PeerAnswers {
     /// How far this node had applied the log when the answers arrived.
-    pub(in crate::app::node) applied: LogIndex,
-    pub(in crate::app::node) nodes: BTreeMap<NodeId, PeerReport>,
+    pub(crate) applied: LogIndex,
+    pub(crate) nodes: BTreeMap<NodeId, PeerReport>,
 }
 
 /// The last answers, and when they arrived.
@@ -351,9 +351,9 @@ pub(in crate::app::node) fn serve(
 #[derive(Debug, Default)]
 pub(in crate::app::node) struct OwnStatus {
     pub(super) uptime_ms: u64,
-    pub(in crate::app::node) applied: LogIndex,
+    pub(crate) applied: LogIndex,
     /// The shards that run here, in order.
-    pub(in crate::app::node) rows: Vec<ShardRow>,
+    pub(crate) rows: Vec<ShardRow>,
     pub(super) rest: Option<RestView>,
 }
 

@@ -42,7 +42,7 @@ pub(in crate::app::node) struct StartupStatus {
     /// Whether `--http-addr` has its default, and whether a caller from the internet has used that.
     is_open_by_default: bool,
     has_met_stranger: AtomicBool,
-    pub(in crate::app::node) history_failure: SaveFailure,
+    pub(crate) history_failure: SaveFailure,
 }
 
 impl StartupStatus {
@@ -183,10 +183,10 @@ impl Source for StartupStatus {
 
 #[derive(Clone, Debug)]
 pub(in crate::app::node) struct NodeCore {
-    pub(in crate::app::node) raft: RaftHandle,
-    pub(in crate::app::node) ticks: Ticks,
-    pub(in crate::app::node) space: watch::Receiver<Option<DiskSpace>>,
-    pub(in crate::app::node) vital: VitalTasks,
+    pub(crate) raft: RaftHandle,
+    pub(crate) ticks: Ticks,
+    pub(crate) space: watch::Receiver<Option<DiskSpace>>,
+    pub(crate) vital: VitalTasks,
 }
 
 impl NodeCore {

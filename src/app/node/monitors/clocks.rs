@@ -22,7 +22,7 @@ const EVERY: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(in crate::app::node) struct NodeClocks {
     own: String,
-    pub(in crate::app::node) heard: Clocks,
+    pub(crate) heard: Clocks,
 }
 
 impl NodeClocks {

@@ -33,12 +33,12 @@ type Told = BTreeSet<(PathProblemKind, String, String)>;
 
 #[derive(Debug)]
 pub(in crate::app::node) struct PathMonitor {
-    pub(in crate::app::node) paths: Paths,
-    pub(in crate::app::node) raft: RaftHandle,
-    pub(in crate::app::node) transport: Transport,
-    pub(in crate::app::node) registry: ShardRegistry,
-    pub(in crate::app::node) profile: Profile,
-    pub(in crate::app::node) planner: watch::Sender<GatewayReach>,
+    pub(crate) paths: Paths,
+    pub(crate) raft: RaftHandle,
+    pub(crate) transport: Transport,
+    pub(crate) registry: ShardRegistry,
+    pub(crate) profile: Profile,
+    pub(crate) planner: watch::Sender<GatewayReach>,
 }
 
 impl PathMonitor {

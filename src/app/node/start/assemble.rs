@@ -76,29 +76,29 @@ const METRICS_FOLD_EVERY: Duration = Duration::from_secs(5);
 
 /// The parts of a node that exist before it is a member.
 pub(in crate::app::node) struct Parts {
-    pub(in crate::app::node) threads: Threads,
-    pub(in crate::app::node) config: Config,
-    pub(in crate::app::node) bot: Arc<dyn DynBot>,
-    pub(in crate::app::node) handlers: Handlers,
-    pub(in crate::app::node) workers: Workers,
-    pub(in crate::app::node) metrics: Option<Metrics>,
-    pub(in crate::app::node) token: Token,
-    pub(in crate::app::node) startup_status: Arc<StartupStatus>,
-    pub(in crate::app::node) http: http::HttpServer,
-    pub(in crate::app::node) http_addr: SocketAddr,
-    pub(in crate::app::node) endpoints: Endpoints,
-    pub(in crate::app::node) consumers: Option<Consumers>,
+    pub(crate) threads: Threads,
+    pub(crate) config: Config,
+    pub(crate) bot: Arc<dyn DynBot>,
+    pub(crate) handlers: Handlers,
+    pub(crate) workers: Workers,
+    pub(crate) metrics: Option<Metrics>,
+    pub(crate) token: Token,
+    pub(crate) startup_status: Arc<StartupStatus>,
+    pub(crate) http: http::HttpServer,
+    pub(crate) http_addr: SocketAddr,
+    pub(crate) endpoints: Endpoints,
+    pub(crate) consumers: Option<Consumers>,
 }
 
 /// The services that the parts of a node share.
 #[derive(Debug)]
 pub(in crate::app::node) struct Services {
-    pub(in crate::app::node) registry: ShardRegistry,
-    pub(in crate::app::node) ipc: Ipc,
-    pub(in crate::app::node) queries: Queries,
-    pub(in crate::app::node) kv: Kv,
-    pub(in crate::app::node) jobs: Jobs,
-    pub(in crate::app::node) resharder: ReshardAdmin,
+    pub(crate) registry: ShardRegistry,
+    pub(crate) ipc: Ipc,
+    pub(crate) queries: Queries,
+    pub(crate) kv: Kv,
+    pub(crate) jobs: Jobs,
+    pub(crate) resharder: ReshardAdmin,
     pub(super) paths: Paths,
 }
 

@@ -14,17 +14,17 @@ use apolo_shards::identify::limiter::identify_time;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct WantedConfig {
     /// `--total-shards`.
-    pub(in crate::app::node) total: Option<ShardTotal>,
+    pub(crate) total: Option<ShardTotal>,
     /// `USERS_PER_SHARD`.
     pub(super) guilds_per_shard: u64,
     /// `--intents`.
-    pub(in crate::app::node) intents: u64,
+    pub(crate) intents: u64,
     /// Whether committed intents stay as they are, because they came from the bot.
     pub(super) keeps_intents: bool,
     /// Whether `--intents` is set.
     pub(super) names_intents: bool,
     /// `--new-sessions`: the operator confirms a change and its cost.
-    pub(in crate::app::node) new_sessions: bool,
+    pub(crate) new_sessions: bool,
 }
 
 impl WantedConfig {
@@ -43,9 +43,9 @@ impl WantedConfig {
 /// What Discord's API says about the token's application.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BotApplication {
-    pub(in crate::app::node) id: ApplicationId,
+    pub(crate) id: ApplicationId,
     /// `approximate_guild_count`.
-    pub(in crate::app::node) guilds: u64,
+    pub(crate) guilds: u64,
     /// The number of shards that Discord recommends.
     pub(super) recommended: ShardTotal,
     /// `max_concurrency`.

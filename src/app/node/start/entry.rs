@@ -47,19 +47,19 @@ const PORT_EVERY: Duration = Duration::from_millis(20);
 
 /// What a node needs to become a member.
 pub(in crate::app::node) struct NodeEntry {
-    pub(in crate::app::node) host: Arc<dyn Host>,
-    pub(in crate::app::node) config: Config,
-    pub(in crate::app::node) candidates: Candidates,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) config: Config,
+    pub(crate) candidates: Candidates,
     /// Publishes what the node waits for.
-    pub(in crate::app::node) waiting: watch::Sender<Option<Waiting>>,
+    pub(crate) waiting: watch::Sender<Option<Waiting>>,
     /// Set to true once this process owns the data directory.
-    pub(in crate::app::node) opened: watch::Sender<bool>,
+    pub(crate) opened: watch::Sender<bool>,
     /// Publishes the state of Raft and the disk, once Raft runs.
-    pub(in crate::app::node) core: watch::Sender<Option<NodeCore>>,
+    pub(crate) core: watch::Sender<Option<NodeCore>>,
     /// Collects the times that other nodes tell.
-    pub(in crate::app::node) clocks: NodeClocks,
-    pub(in crate::app::node) vital: VitalTasks,
-    pub(in crate::app::node) stop: CancellationToken,
+    pub(crate) clocks: NodeClocks,
+    pub(crate) vital: VitalTasks,
+    pub(crate) stop: CancellationToken,
 }
 
 /// An open store of a node that knows its cluster.

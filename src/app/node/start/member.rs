@@ -35,24 +35,24 @@ pub(in crate::app::node) const RETRY: Duration = Duration::from_millis(100);
 /// A member of a cluster.
 #[derive(Debug)]
 pub(in crate::app::node) struct ClusterMember {
-    pub(in crate::app::node) me: NodeId,
-    pub(in crate::app::node) cluster: ClusterId,
-    pub(in crate::app::node) data_dir: PathBuf,
+    pub(crate) me: NodeId,
+    pub(crate) cluster: ClusterId,
+    pub(crate) data_dir: PathBuf,
     pub(super) directory: DirectoryWatch,
-    pub(in crate::app::node) boot: BootEpoch,
-    pub(in crate::app::node) raft: RaftHandle,
-    pub(in crate::app::node) ticks: Ticks,
-    pub(in crate::app::node) space: watch::Receiver<Option<DiskSpace>>,
-    pub(in crate::app::node) lease: OwnLease,
-    pub(in crate::app::node) transport: Transport,
-    pub(in crate::app::node) credentials: Arc<Credentials>,
+    pub(crate) boot: BootEpoch,
+    pub(crate) raft: RaftHandle,
+    pub(crate) ticks: Ticks,
+    pub(crate) space: watch::Receiver<Option<DiskSpace>>,
+    pub(crate) lease: OwnLease,
+    pub(crate) transport: Transport,
+    pub(crate) credentials: Arc<Credentials>,
     /// The store's failure, if there is one. The channel closes when the store is closed and its directory is free.
-    pub(in crate::app::node) store: watch::Receiver<Option<WriteError>>,
-    pub(in crate::app::node) stop: CancellationToken,
+    pub(crate) store: watch::Receiver<Option<WriteError>>,
+    pub(crate) stop: CancellationToken,
     pub(super) tasks: Vec<JoinHandle<()>>,
-    pub(in crate::app::node) vital: VitalTasks,
+    pub(crate) vital: VitalTasks,
     /// Set when a leader reports that the data directory is an old copy.
-    pub(in crate::app::node) told: watch::Receiver<Option<String>>,
+    pub(crate) told: watch::Receiver<Option<String>>,
 }
 
 impl ClusterMember {

@@ -16,8 +16,8 @@ use apolo_shards::lookup::{DiscordReader, GuildLookup};
 
 /// What any process can ask at any node.
 pub(in crate::app::node) struct Queries {
-    pub(in crate::app::node) lookup: GuildLookup,
-    pub(in crate::app::node) messages: BotMessages,
+    pub(crate) lookup: GuildLookup,
+    pub(crate) messages: BotMessages,
     /// Owned here, because it keeps the node's port open, and a bot may keep `lookup` after the node has stopped.
     _discord: Arc<DiscordReader>,
 }

@@ -112,7 +112,7 @@ pub(super) fn may_go(raft: &RaftHandle, me: NodeId) -> bool {
 
 /// Why a node was not removed.
 pub(super) struct RemovalFailure {
-    pub(in crate::app::node) reason: String,
+    pub(crate) reason: String,
     /// Whether the removal may still happen.
     pub(super) in_doubt: bool,
 }

@@ -35,8 +35,8 @@ const CHUNK_WITHIN: Duration = Duration::from_secs(10);
 /// The server side of one node's Raft.
 #[derive(Clone)]
 pub(in super::super) struct RaftServer {
-    pub(in super::super) raft: Raft<Types, Machine>,
-    pub(in super::super) handle: RaftHandle,
+    pub(crate) raft: Raft<Types, Machine>,
+    pub(crate) handle: RaftHandle,
 }
 
 /// Serves Raft's protocols on `transport`.

@@ -22,10 +22,10 @@ type Done = Result<JobOutcome, JobRefusal>;
 
 /// The parts of the state, other than the jobs, that a batch reads or changes.
 pub(in crate::state) struct Cluster<'a> {
-    pub(in crate::state) nodes: &'a BTreeMap<NodeId, NodeRecord>,
-    pub(in crate::state) shards: &'a BTreeMap<ShardId, Shard>,
-    pub(in crate::state) kv: &'a mut KvState,
-    pub(in crate::state) format: Format,
+    pub(crate) nodes: &'a BTreeMap<NodeId, NodeRecord>,
+    pub(crate) shards: &'a BTreeMap<ShardId, Shard>,
+    pub(crate) kv: &'a mut KvState,
+    pub(crate) format: Format,
 }
 
 /// The time of a batch.

@@ -10,15 +10,15 @@ use super::{CertificateIdentity, NODE_CERTIFICATE_LIFETIME, PeerRefusal};
 /// The contents of a certificate. They prove nothing until its chain has been verified.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::transport) struct Inspected {
-    pub(in crate::transport) identity: CertificateIdentity,
-    pub(in crate::transport) validity: Validity,
+    pub(crate) identity: CertificateIdentity,
+    pub(crate) validity: Validity,
 }
 
 /// The time during which a certificate is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::transport) struct Validity {
-    pub(in crate::transport) not_before: UnixMillis,
-    pub(in crate::transport) not_after: UnixMillis,
+    pub(crate) not_before: UnixMillis,
+    pub(crate) not_after: UnixMillis,
 }
 
 impl Validity {

@@ -33,13 +33,13 @@ pub struct Credentials {
 #[derive(Debug)]
 pub(in crate::transport) struct Current {
     /// Grows with every new node certificate.
-    pub(in crate::transport) certificate_number: u64,
+    pub(crate) certificate_number: u64,
     pub(super) key: Arc<CertifiedKey>,
     /// The certificate with the CA that signed it, as shown to nodes that join with a token. `None` if the CA is not
     /// known.
     pub(super) join_chain: Option<Arc<CertifiedKey>>,
     /// When the node certificate is valid.
-    pub(in crate::transport) validity: Validity,
+    pub(crate) validity: Validity,
     pub(super) roots: Arc<RootCertStore>,
     pub(super) chains: Arc<dyn ClientCertVerifier>,
 }

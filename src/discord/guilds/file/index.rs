@@ -14,9 +14,9 @@ use apolo_base::model::{GuildId, Sequence};
 #[derive(Clone, Copy, Debug)]
 pub(in crate::guilds) struct FoldLimits {
     /// At this many changes.
-    pub(in crate::guilds) changes: usize,
+    pub(crate) changes: usize,
     /// At this many bytes of changes.
-    pub(in crate::guilds) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// A guild may have one change for this many bytes of its record. So reading its changes takes no longer than a bot
@@ -33,8 +33,8 @@ impl Default for FoldLimits {
 /// A record of a guild, and the event that it belongs to. The sequence is 0 for records from before the session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::guilds) struct IndexEntry {
-    pub(in crate::guilds) sequence: Sequence,
-    pub(in crate::guilds) place: RecordPlace,
+    pub(crate) sequence: Sequence,
+    pub(crate) place: RecordPlace,
 }
 
 /// The records of all guilds that may still be needed. Also used for the blocks of member lists, which change in the

@@ -38,23 +38,23 @@ pub const READY: GuildId = GuildId(0);
 /// The fields of a record before its body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::guilds) struct RecordHead {
-    pub(in crate::guilds) kind: RecordKind,
+    pub(crate) kind: RecordKind,
     /// Whether the file is complete up to `sequence` with this record. Later records are ignored if no other such
     /// record follows.
-    pub(in crate::guilds) is_last: bool,
-    pub(in crate::guilds) sequence: Sequence,
-    pub(in crate::guilds) guild: GuildId,
+    pub(crate) is_last: bool,
+    pub(crate) sequence: Sequence,
+    pub(crate) guild: GuildId,
 }
 
 /// The session that the following records belong to.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(in crate::guilds) struct SessionRecord {
     /// Discord's session id. Empty if there is none.
-    pub(in crate::guilds) id: String,
+    pub(crate) id: String,
     /// Whether the copy has the session's READY and every event since.
-    pub(in crate::guilds) complete: bool,
+    pub(crate) complete: bool,
     /// The id of the bot's user.
-    pub(in crate::guilds) own: Option<u64>,
+    pub(crate) own: Option<u64>,
 }
 
 impl RecordKind {

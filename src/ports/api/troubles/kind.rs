@@ -95,10 +95,10 @@ pub(in crate::api) struct KindRules {
     /// What to do, unless the sentence says so. `NODE` stands for the trouble's node.
     pub(super) step: Option<&'static str>,
     /// Whether one sentence can name several nodes.
-    pub(in crate::api) is_shared: bool,
+    pub(crate) is_shared: bool,
     /// Whether the bot's last error belongs to it.
-    pub(in crate::api) shows_error: bool,
-    pub(in crate::api) topic: TopicRule,
+    pub(crate) shows_error: bool,
+    pub(crate) topic: TopicRule,
 }
 
 /// Which troubles share one message to the owner. A note causes none in any case.

@@ -21,33 +21,33 @@ use apolo_consensus::state::claims::BotProcess;
 /// What the server knows of a connection.
 #[derive(Debug)]
 pub(in crate::proxy) struct Accepted<'a> {
-    pub(in crate::proxy) compression: Compression,
+    pub(crate) compression: Compression,
     /// The URL at which the bot has reached the gateway.
-    pub(in crate::proxy) url: String,
-    pub(in crate::proxy) from: IpAddr,
+    pub(crate) url: String,
+    pub(crate) from: IpAddr,
     /// Set if this node has started the process, and the process has said so.
-    pub(in crate::proxy) start: Option<StartId>,
-    pub(in crate::proxy) origin: Option<ClientOrigin>,
+    pub(crate) start: Option<StartId>,
+    pub(crate) origin: Option<ClientOrigin>,
     /// Whether the process will report when it is ready.
-    pub(in crate::proxy) is_starting: bool,
+    pub(crate) is_starting: bool,
     /// Keeps the connection from being closed in favour of a new one.
-    pub(in crate::proxy) busy: &'a Busy,
-    pub(in crate::proxy) stop: &'a CancellationToken,
-    pub(in crate::proxy) refusals: &'a LastRefusal,
+    pub(crate) busy: &'a Busy,
+    pub(crate) stop: &'a CancellationToken,
+    pub(crate) refusals: &'a LastRefusal,
 }
 
 /// A connection, from its handshake to its end.
 pub(in crate::proxy) struct GatewayConnection<'a> {
-    pub(in crate::proxy) gateway: &'a GatewayPort,
-    pub(in crate::proxy) socket: BotSocket,
-    pub(in crate::proxy) accepted: Accepted<'a>,
-    pub(in crate::proxy) dispatched: Option<DispatchFile>,
+    pub(crate) gateway: &'a GatewayPort,
+    pub(crate) socket: BotSocket,
+    pub(crate) accepted: Accepted<'a>,
+    pub(crate) dispatched: Option<DispatchFile>,
     /// Commands that have come before the session.
-    pub(in crate::proxy) commands: Vec<Command>,
+    pub(crate) commands: Vec<Command>,
     /// The bot shard that the process has asked for, until it has the claim.
-    pub(in crate::proxy) wanted: Option<BotShard>,
+    pub(crate) wanted: Option<BotShard>,
     /// Set if the scripts have named its start and its origin.
-    pub(in crate::proxy) client: Option<OwnClient>,
+    pub(crate) client: Option<OwnClient>,
 }
 
 impl GatewayConnection<'_> {

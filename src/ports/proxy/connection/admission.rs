@@ -12,11 +12,11 @@ pub(in crate::proxy) const OTHER_TOKEN: &str =
 #[derive(Debug, Eq, PartialEq)]
 pub(in crate::proxy) struct Refusal {
     /// Discord's close code for this.
-    pub(in crate::proxy) code: u16,
+    pub(crate) code: u16,
     /// What the bot's library may show.
-    pub(in crate::proxy) reason: &'static str,
+    pub(crate) reason: &'static str,
     /// What to change, for the node's log.
-    pub(in crate::proxy) advice: String,
+    pub(crate) advice: String,
 }
 
 /// What a node that learns its intents does with processes that ask for more than the shards have.

@@ -31,13 +31,13 @@ pub(in crate::proxy) enum BotPayload {
 pub(in crate::proxy) struct Identify {
     /// If the token is missing, the bot gets the error for a wrong token.
     #[serde(default)]
-    pub(in crate::proxy) token: String,
+    pub(crate) token: String,
     #[serde(default)]
-    pub(in crate::proxy) shard: Option<[u64; 2]>,
+    pub(crate) shard: Option<[u64; 2]>,
     #[serde(default)]
     intents: u64,
     #[serde(default)]
-    pub(in crate::proxy) presence: Option<Value>,
+    pub(crate) presence: Option<Value>,
     #[serde(default)]
     properties: Value,
     #[serde(default)]
@@ -49,12 +49,12 @@ pub(in crate::proxy) struct Identify {
 /// Op 6.
 #[derive(Debug, Deserialize)]
 pub(in crate::proxy) struct Resume {
-    pub(in crate::proxy) token: String,
+    pub(crate) token: String,
     /// discord.py sends `null` if it has lost its connection between op 9 and its next IDENTIFY. It then goes on with
     /// that until it gets op 9 again.
-    pub(in crate::proxy) session_id: Option<String>,
+    pub(crate) session_id: Option<String>,
     #[serde(default)]
-    pub(in crate::proxy) seq: Option<u64>,
+    pub(crate) seq: Option<u64>,
 }
 
 /// A gateway command for Discord.

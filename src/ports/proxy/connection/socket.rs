@@ -34,12 +34,12 @@ pub(in crate::proxy) struct BotSocket {
     /// When to answer a heartbeat.
     answers_at: Option<Instant>,
     /// When the bot last sent anything.
-    pub(in crate::proxy) received_at: Instant,
+    pub(crate) received_at: Instant,
     /// The sequence number with which the process has announced its end.
-    pub(in crate::proxy) ends_after: Option<u64>,
+    pub(crate) ends_after: Option<u64>,
     /// Whether the process has yet to report that it is ready.
-    pub(in crate::proxy) is_starting: bool,
-    pub(in crate::proxy) answers: PingAnswers,
+    pub(crate) is_starting: bool,
+    pub(crate) answers: PingAnswers,
 }
 
 /// What a bot may send during a session, besides heartbeats.

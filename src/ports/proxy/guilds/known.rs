@@ -33,9 +33,9 @@ impl KnownAs {
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(in crate::proxy) struct Showing {
     /// Whether a GUILD_DELETE must first say that the guild is unavailable.
-    pub(in crate::proxy) has_outage: bool,
+    pub(crate) has_outage: bool,
     /// The data of a GUILD_CREATE.
-    pub(in crate::proxy) data: Option<String>,
+    pub(crate) data: Option<String>,
 }
 
 impl KnownGuilds {

@@ -16,12 +16,12 @@ const VERSION: u32 = 10;
 #[derive(Debug)]
 pub(in crate::proxy) struct Ready {
     /// The READY that Discord sent to one of the node's shards, without the guilds.
-    pub(in crate::proxy) discords: String,
-    pub(in crate::proxy) session: String,
+    pub(crate) discords: String,
+    pub(crate) session: String,
     /// The URL at which the bot can resume the session.
-    pub(in crate::proxy) url: String,
+    pub(crate) url: String,
     /// The process's share of the shards, which its library sees as a single shard.
-    pub(in crate::proxy) share: ShardShare,
+    pub(crate) share: ShardShare,
 }
 
 impl Ready {

@@ -44,9 +44,9 @@ pub(super) struct WaitingRisks {
 /// A connection that has got a waiting command.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::proxy) struct Exposure {
-    pub(in crate::proxy) connected_at: Instant,
+    pub(crate) connected_at: Instant,
     /// When it got the last one.
-    pub(in crate::proxy) at: Instant,
+    pub(crate) at: Instant,
 }
 
 /// The processes in a row that have crashed after a waiting command.

@@ -23,11 +23,11 @@ const SLOTS_MAX: usize = 4_096;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(in crate::rest_limit) struct InvalidCount {
     /// The random number of the process that got the answers.
-    pub(in crate::rest_limit) process: u64,
-    pub(in crate::rest_limit) slot: u64,
-    pub(in crate::rest_limit) count: u32,
+    pub(crate) process: u64,
+    pub(crate) slot: u64,
+    pub(crate) count: u32,
     /// For how much longer the answers count.
-    pub(in crate::rest_limit) left_ms: u32,
+    pub(crate) left_ms: u32,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -28,18 +28,18 @@ pub(super) enum CallerFrame<'a> {
 #[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(in crate::ipc) struct SharedRequest<'a> {
     /// The request's number on this stream.
-    pub(in crate::ipc) number: u64,
-    pub(in crate::ipc) id: MessageId,
-    pub(in crate::ipc) receiver: Receiver,
+    pub(crate) number: u64,
+    pub(crate) id: MessageId,
+    pub(crate) receiver: Receiver,
     /// The receiver's epoch as the sender knows it.
-    pub(in crate::ipc) epoch: ReceiverEpoch,
-    pub(in crate::ipc) sender: Option<ShardId>,
-    pub(in crate::ipc) sent_at: UnixMillis,
+    pub(crate) epoch: ReceiverEpoch,
+    pub(crate) sender: Option<ShardId>,
+    pub(crate) sent_at: UnixMillis,
     /// How long the sender waits for the answer.
-    pub(in crate::ipc) left_ms: u32,
-    pub(in crate::ipc) event: &'a str,
+    pub(crate) left_ms: u32,
+    pub(crate) event: &'a str,
     #[serde(borrow)]
-    pub(in crate::ipc) data: Json<'a>,
+    pub(crate) data: Json<'a>,
 }
 
 /// Sent by the other side, in any order.

@@ -29,7 +29,7 @@ const HALT_RETRY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(in crate::agent) struct Halts {
     /// Shards that got a fatal close code and wait for the operator.
-    pub(in crate::agent) resting: BTreeSet<ShardId>,
+    pub(crate) resting: BTreeSet<ShardId>,
     /// Those of them that have stopped, with their last observed state.
     stopped: BTreeMap<ShardId, (Epoch, ObservedShard)>,
     /// Whether the last state that this node has seen halts identifies.

@@ -25,8 +25,8 @@ pub(in crate::agent) struct FinalReports {
 /// them.
 #[derive(Debug)]
 pub(in crate::agent) struct FinalReport {
-    pub(in crate::agent) report: ShardReport,
-    pub(in crate::agent) uncommitted: UncommittedGuildCounts,
+    pub(crate) report: ShardReport,
+    pub(crate) uncommitted: UncommittedGuildCounts,
 }
 
 impl FinalReports {

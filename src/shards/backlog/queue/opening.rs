@@ -50,7 +50,7 @@ pub struct Opening {
     /// The guilds that the bot leaves with a waiting event.
     left: Vec<GuildId>,
     /// The guilds that Discord has named, but not sent yet.
-    pub(in crate::backlog) awaited: BTreeSet<GuildId>,
+    pub(crate) awaited: BTreeSet<GuildId>,
 }
 
 impl Opening {

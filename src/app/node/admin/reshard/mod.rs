@@ -23,7 +23,7 @@ pub(super) use plan::identifies_left;
 /// Begins and ends reshardings. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ReshardAdmin {
-    pub(in crate::app::node) resharder: Resharder,
+    pub(crate) resharder: Resharder,
     /// What keeps the cluster from adding shards by itself, while it has too few.
     pub(super) obstacle: watch::Sender<Option<String>>,
     /// Whether this node learns the intents from its bot.

@@ -94,7 +94,7 @@ pub(super) struct NodeSigns {
 #[serde(default)]
 pub(in crate::app::node) struct WebhookSign {
     /// Why its last request has failed.
-    pub(in crate::app::node) failure: Option<String>,
+    pub(crate) failure: Option<String>,
 }
 
 impl NodeSigns {

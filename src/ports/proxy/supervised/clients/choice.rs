@@ -22,12 +22,12 @@ pub(super) struct ClientId(pub(super) u64);
 /// Where a client runs, as the scripts say in the gateway's URL.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::proxy) struct ClientOrigin {
-    pub(in crate::proxy) process: u32,
-    pub(in crate::proxy) thread: u32,
+    pub(crate) process: u32,
+    pub(crate) thread: u32,
     /// A hash of the entry file's path.
-    pub(in crate::proxy) entry: u32,
+    pub(crate) entry: u32,
     /// Whether a known sharding manager has started it.
-    pub(in crate::proxy) is_managed: bool,
+    pub(crate) is_managed: bool,
 }
 
 /// What the node knows of one login.

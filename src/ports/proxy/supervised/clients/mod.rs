@@ -41,12 +41,12 @@ const COMMANDS_MAX: usize = 128;
 /// A connection's part among the clients of its start. It ends when this is dropped, or the connection closes.
 #[derive(Debug)]
 pub(in crate::proxy) struct OwnClient {
-    pub(in crate::proxy) role: ClientRole,
-    pub(in crate::proxy) commands: mpsc::Receiver<SharedCommand>,
+    pub(crate) role: ClientRole,
+    pub(crate) commands: mpsc::Receiver<SharedCommand>,
     /// The events that other clients have got before its login.
-    pub(in crate::proxy) missed: Vec<SharedNews>,
+    pub(crate) missed: Vec<SharedNews>,
     /// An extra client takes these at once, and bounds what it keeps.
-    pub(in crate::proxy) news: mpsc::UnboundedReceiver<SharedNews>,
+    pub(crate) news: mpsc::UnboundedReceiver<SharedNews>,
 }
 
 /// Reads and changes the role of one client.

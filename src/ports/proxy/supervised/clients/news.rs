@@ -18,10 +18,10 @@ const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(in crate::proxy) struct SharedNews {
     /// The session's bot shard.
-    pub(in crate::proxy) source: BotShard,
-    pub(in crate::proxy) shard: ShardId,
-    pub(in crate::proxy) shards: ShardTotal,
-    pub(in crate::proxy) content: NewsContent,
+    pub(crate) source: BotShard,
+    pub(crate) shard: ShardId,
+    pub(crate) shards: ShardTotal,
+    pub(crate) content: NewsContent,
 }
 
 #[derive(Clone, Debug)]

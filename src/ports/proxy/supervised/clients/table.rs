@@ -53,8 +53,8 @@ pub(super) struct ClientLink {
 /// The last event of each shard that a session has passed on. Its successor continues there, and needs no guilds.
 #[derive(Debug)]
 pub(in crate::proxy) struct Handover {
-    pub(in crate::proxy) set: ShardSet,
-    pub(in crate::proxy) written: BTreeMap<ShardId, Checkpoint>,
+    pub(crate) set: ShardSet,
+    pub(crate) written: BTreeMap<ShardId, Checkpoint>,
 }
 
 /// What a client has missed before its login.

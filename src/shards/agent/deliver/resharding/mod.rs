@@ -45,8 +45,8 @@ const NOTICE_WITHIN: Duration = Duration::from_secs(1);
 /// What a deliverer knows about a resharding.
 #[derive(Debug)]
 pub(crate) struct ShardRole {
-    pub(in crate::agent) key: ShardId,
-    pub(in crate::agent) tap: Arc<ShardTap>,
+    pub(crate) key: ShardId,
+    pub(crate) tap: Arc<ShardTap>,
     kind: ShardKind,
     orders: watch::Receiver<TapOrders>,
     /// The orders that the shard follows.
