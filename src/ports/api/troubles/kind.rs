@@ -188,9 +188,7 @@ impl TroubleKind {
             Consumers => plain.explains(&[&[ShardsUnstarted]]),
             ShardsDown | ShardsUnstarted => of_shards,
             Commands => plain.step("See `apolo logs`."),
-            CommandsWithheld => {
-                plain.step("Catch the errors of its answers, and run `apolo deploy`.")
-            }
+            CommandsWithheld => plain.step("Catch its answers' errors, and run `apolo deploy`."),
             RestBypassed => plain.step("Remove its REST proxy, or `--hold-commands`."),
             BotShardEnded => of_bot.with_error(),
             NoApi => plain.shared(),
