@@ -6,13 +6,13 @@ ARG RUST_IMAGE=rust:1.95-slim-trixie
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 
 # Every manifest of the context beside sources that say nothing: the same files for as long as no dependency changes, so
-# that the layer which builds the dependencies is taken from the cache. `deploy/patches` has dependencies, and stays whole.
+# that the layer which builds the dependencies is taken from the cache.
 FROM ${RUST_IMAGE} AS manifests
 WORKDIR /src
 COPY . .
-RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path './deploy/patches/*' -delete && \
+RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock -delete && \
     find . -type d -empty -delete && \
-    find . -name Cargo.toml ! -path './deploy/patches/*' -execdir mkdir -p src ';' \
+    find . -name Cargo.toml -execdir mkdir -p src ';' \
         -execdir sh -c 'echo "//! Nothing yet." | tee lib.rs src/lib.rs src/main.rs && echo "fn main() { }" >> src/main.rs' ';'
 
 FROM ${RUST_IMAGE} AS build
@@ -33,7 +33,7 @@ COPY . .
 ARG APOLO_COMMIT=
 # cargo goes by times, and what stood in was younger than the sources.
 # apolo itself is linked statically, because Kubernetes pods copy it into the bot's image, whatever C library that has.
-RUN find . -type f ! -path './deploy/patches/*' -exec touch {} + && \
+RUN find . -type f -exec touch {} + && \
     bin=${BIN:-$(sed -n '0,/^name *= *"\(.*\)"/s//\1/p' "$BOT_DIR/Cargo.toml")} && \
     if [ "$bin" = apolo ]; then \
         cargo rustc --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin apolo -- -C target-feature=+crt-static; \

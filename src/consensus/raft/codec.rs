@@ -84,7 +84,7 @@ mod tests {
         log_id(LogPosition { term: 3, index })
     }
 
-    fn entry(payload: EntryPayload<Proposal, NodeId, EmptyNode>) -> Vec<u8> {
+    fn entry(payload: EntryPayload<Proposal, openraft::Membership<NodeId, EmptyNode>>) -> Vec<u8> {
         encode_entry(&Entry { log_id: at(258), payload }).bytes
     }
 

@@ -1,4 +1,4 @@
-//! Waits for the disk where openraft 0.10.0-alpha.37 does not: it confirms `initialize`, and a snapshot that it skips,
+//! Waits for the disk where openraft need not: it may confirm `initialize`, and a snapshot that it skips,
 //! before the entries that they stand for are durable.
 
 use openraft::{errors::Fatal, raft::SnapshotResponse};

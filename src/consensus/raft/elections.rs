@@ -24,6 +24,7 @@ use tokio::{
 
 use super::{
     handle::RaftHandle,
+    network::Candidacy,
     types::{Types, Vote, position},
 };
 use apolo_base::model::{Format, NodeId, Profile};
@@ -91,17 +92,21 @@ impl RaftHandle {
     /// Answers a request for a vote, or returns `None` if this node does not vote now.
     pub(super) async fn vote(
         &self,
-        request: VoteRequest<Types>,
+        request: Candidacy,
         is_pre_vote: bool,
     ) -> Result<Option<VoteResponse<Types>>, Fatal<Types>> {
         let mut contact = self.elections.contact.lock().await;
-        let has_leader = Instant::now() < contact.votes_from && !request.leadership_transfer;
+        let has_leader = Instant::now() < contact.votes_from && !request.is_transfer;
         let competes =
             contact.campaigned.is_some_and(|at| at.elapsed() < self.elections.silence / 2);
         if has_leader || is_pre_vote && competes && self.outranks(&request) {
             return Ok(None);
         }
         self.give_up_leader().await?;
+        let request = VoteRequest {
+            leadership_transfer_from: self.saved_vote().filter(|_| request.is_transfer),
+            ..VoteRequest::new(request.vote, request.last_log_id)
+        };
         let answer = if is_pre_vote {
             self.raft.pre_vote(request).await
         } else {
@@ -115,7 +120,7 @@ impl RaftHandle {
     }
 
     /// Of two nodes whose campaigns cross, only one goes on. Otherwise both would vote for themselves.
-    fn outranks(&self, other: &VoteRequest<Types>) -> bool {
+    fn outranks(&self, other: &Candidacy) -> bool {
         let theirs = (other.last_log_id.as_ref().map(position), other.vote.leader_id.voted_for);
         (self.with_log(|log| log.last()), self.node) > theirs
     }

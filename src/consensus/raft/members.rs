@@ -55,7 +55,7 @@ impl ClusterMembers {
         let configs = membership.get_joint_config();
         Self {
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             changing: match &configs[..] {
                 [before, .., after] => Some([before.clone(), after.clone()]),
                 _ => None,

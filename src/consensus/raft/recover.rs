@@ -75,7 +75,8 @@ impl Recovery {
             return Err(RecoverError::Alone);
         }
         let members = membership.membership();
-        let mut others: BTreeSet<_> = members.voter_ids().chain(members.learner_ids()).collect();
+        let mut others: BTreeSet<_> =
+            members.voter_ids().chain(members.non_write_voter_ids()).collect();
         others.extend(state.nodes().keys());
         others.remove(&node);
         let voted = recovered.vote.as_ref().map_or(0, |vote| vote.term);

@@ -179,7 +179,7 @@ impl RaftHandle {
             Err(RaftError::APIError(
                 InitializeError::NotAllowed(_) | InitializeError::NotInMembers(_),
             )) => Err(FormError::AlreadyFormed),
-            Err(RaftError::Fatal(fatal)) => Err(FormError::Stopped(fatal.to_string())),
+            Err(error) => Err(FormError::Stopped(error.to_string())),
         }
     }
 
@@ -263,7 +263,7 @@ pub(super) fn config(profile: Profile) -> Result<Config, openraft::ConfigError> 
         election_timeout_max: WRITES_MS,
         enable_pre_vote: Some(true),
         enable_elect: false,
-        // Its ticks would wake a leader five times for each heartbeat. `elections` sends them.
+        // `elections` sends the heartbeats, together with the other packets of its beat.
         enable_tick: false,
         // A restarted leader must not continue without an election, because its state may lack committed entries.
         enable_leader_restore: Some(false),
@@ -273,7 +273,7 @@ pub(super) fn config(profile: Profile) -> Result<Config, openraft::ConfigError> 
         replication_lag_threshold: 6000,
         install_snapshot_timeout: 5000,
         // Short, because a request itself waits for an absent peer, and one that returns needs the log at once.
-        backoff: "10ms 20ms ...50ms".to_owned(),
+        backoff: Some("10ms 20ms ...50ms".to_owned()),
         ..Config::default()
     }
     .validate()

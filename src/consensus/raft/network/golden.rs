@@ -7,14 +7,14 @@ use openraft::{
     EmptyNode, EntryPayload,
     impls::leader_id_std::LeaderId,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-        TransferLeaderRequest, VoteRequest, VoteResponse,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        VoteRequest, VoteResponse,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, VERSION};
+use super::wire::{AppendReply, Forwarded, RaftReply, RaftRequest, SnapshotHead, VERSION};
 use crate::raft::types::{Entry, LogId, Membership, Proposal, SnapshotMeta, Types, Vote, log_id};
 use crate::state::{
     ClusterConfig, Command, CommandRefusal, Outcome,
@@ -71,15 +71,17 @@ fn asks(recorded: &mut Recorded) {
         entries: Vec::new(),
         leader_commit: None,
     };
-    let transferred =
-        VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote(), Some(at(258))) };
+    let transferred = VoteRequest {
+        leadership_transfer_from: Some(vote()),
+        ..VoteRequest::new(vote(), Some(at(258)))
+    };
     let transfer = TransferLeaderRequest::new(vote(), NodeId(5), Some(at(258)));
     for (name, ask) in [
         ("ask-append", RaftRequest::Append(append)),
         ("ask-heartbeat", RaftRequest::Append(heartbeat)),
-        ("ask-vote", RaftRequest::Vote(VoteRequest::new(vote(), None))),
-        ("ask-vote-transferred", RaftRequest::Vote(transferred)),
-        ("ask-pre-vote", RaftRequest::PreVote(VoteRequest::new(vote(), Some(at(258))))),
+        ("ask-vote", RaftRequest::Vote(VoteRequest::new(vote(), None).into())),
+        ("ask-vote-transferred", RaftRequest::Vote(transferred.into())),
+        ("ask-pre-vote", RaftRequest::PreVote(VoteRequest::new(vote(), Some(at(258))).into())),
         ("ask-transfer", RaftRequest::Transfer(transfer)),
         ("ask-admit", RaftRequest::Admit(NODE)),
         ("ask-standing", RaftRequest::Standing(NODE)),
@@ -99,10 +101,10 @@ fn replies(recorded: &mut Recorded) {
     let changed = TransferLeaderError::VoteChanged { expected: vote(), actual: vote() };
     let unflushed = TransferLeaderError::LogNotFlushed { expected: Some(at(258)), actual: None };
     for (name, reply) in [
-        ("appended", RaftReply::Append(AppendEntriesResponse::Success)),
-        ("appended-some", RaftReply::Append(AppendEntriesResponse::PartialSuccess(Some(at(257))))),
-        ("append-conflict", RaftReply::Append(AppendEntriesResponse::Conflict)),
-        ("append-higher-vote", RaftReply::Append(AppendEntriesResponse::HigherVote(vote()))),
+        ("appended", RaftReply::Append(AppendReply::Success)),
+        ("appended-some", RaftReply::Append(AppendReply::PartialSuccess(Some(at(257))))),
+        ("append-conflict", RaftReply::Append(AppendReply::Conflict)),
+        ("append-higher-vote", RaftReply::Append(AppendReply::HigherVote(vote()))),
         ("voted", RaftReply::Vote(VoteResponse::new(vote(), Some(at(258)), true))),
         ("transferred", RaftReply::Transfer(Ok(()))),
         ("transfer-vote-changed", RaftReply::Transfer(Err(changed))),

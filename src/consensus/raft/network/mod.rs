@@ -13,22 +13,22 @@ pub use wire::fuzz;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::Future,
+    future::{Future, ready},
     sync::{Mutex, Weak},
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, Stream, future::BoxFuture};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
 use openraft::{
     EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use crate::state::{Command, Outcome};
 use crate::transport::{Protocol, Transport};
@@ -42,6 +42,7 @@ use super::{
 
 use batch::{BatchSize, append_within, time_for};
 pub(super) use server::{RaftServer, serve};
+pub(super) use wire::Candidacy;
 use wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, SnapshotReply};
 
 /// The largest part of a snapshot in one frame, in bytes. This is half of what a frame may hold, so that its header
@@ -256,6 +257,18 @@ impl RaftPeer {
         self.unreachable("it sent an unexpected answer").into()
     }
 
+    /// openraft sends the next heartbeat only after this one has ended. A peer whose disk delays the answer would hear
+    /// none until then, and campaign.
+    async fn send_heartbeat(
+        &mut self,
+        mut requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let request = requests.next().await.ok_or_else(|| self.unreachable("no heartbeat"))?;
+        let answer = timeout(option.hard_ttl(), self.append_entries(request, option)).await;
+        answer.map_err(|late| self.unreachable(late))?
+    }
+
     async fn stream_snapshot(
         &self,
         vote: Vote,
@@ -297,9 +310,12 @@ impl RaftNetworkV2<Types> for RaftPeer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let is_heartbeat = requests.size_hint().1 == Some(1);
+        if requests.size_hint().1 == Some(1) {
+            let answer = self.send_heartbeat(requests, option);
+            return ready(Ok(answer.into_stream().boxed())).boxed();
+        }
         let is_old = |reads| reads < Format::VOTER_LEASES;
-        if is_heartbeat || self.network.reads(self.node).is_some_and(is_old) {
+        if self.network.reads(self.node).is_some_and(is_old) {
             return stream_append_sequential(self, requests, option);
         }
         pipeline::send(self, Box::pin(requests)).boxed()
@@ -310,19 +326,18 @@ impl RaftNetworkV2<Types> for RaftPeer {
         &mut self,
         mut request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let wanted = request.entries.len();
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         request.entries.truncate(self.batch.fitting(&request.entries));
-        let (sent, last) = (request.entries.len(), request.entries.last().map(|it| it.log_id));
+        let (sent, previous, last) =
+            (request.entries.len(), request.prev_log_id, request.last_log_id());
         let answered = self.ask(&RaftRequest::Append(request), &option).await;
         if sent > 0 {
             self.batch = self.batch.after(answered.is_ok());
         }
         match answered? {
-            RaftReply::Append(AppendEntriesResponse::Success) if sent < wanted => {
-                Ok(AppendEntriesResponse::PartialSuccess(last))
+            RaftReply::Append(reply) => {
+                reply.into_result(previous, last).ok_or_else(|| self.unexpected())
             }
-            RaftReply::Append(response) => Ok(response),
             _ => Err(self.unexpected()),
         }
     }
@@ -332,7 +347,7 @@ impl RaftNetworkV2<Types> for RaftPeer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(&RaftRequest::Vote(request), &option).await? {
+        match self.ask(&RaftRequest::Vote(request.into()), &option).await? {
             RaftReply::Vote(response) => Ok(response),
             _ => Err(self.unexpected()),
         }
@@ -344,7 +359,7 @@ impl RaftNetworkV2<Types> for RaftPeer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(&RaftRequest::PreVote(request), &option).await? {
+        match self.ask(&RaftRequest::PreVote(request.into()), &option).await? {
             RaftReply::Vote(response) => Ok(response),
             _ => Err(self.unexpected()),
         }

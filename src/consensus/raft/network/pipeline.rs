@@ -12,7 +12,7 @@ use futures_util::{
 use openraft::{
     LogIdOptionExt as _,
     errors::RPCError,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 
 use super::super::{
@@ -22,7 +22,7 @@ use super::super::{
 use super::{
     RaftPeer,
     server::{malformed, refuse_gap},
-    wire::{self, RaftReply, RaftRequest},
+    wire::{self, AppendReply, RaftReply, RaftRequest},
 };
 use crate::transport::{Protocol, Stream, StreamError, StreamRefused};
 use apolo_base::model::{NodeId, Unpoisoned as _};
@@ -46,7 +46,7 @@ const READ_WITHIN: Duration = Duration::from_secs(10);
 /// A stream that has carried nothing for this long is replaced. A dead peer is noticed sooner, by its connection.
 const QUIET_MAX: Duration = Duration::from_secs(60);
 
-type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Answer = Result<AppendResult<Types>, RPCError<Types>>;
 type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 pub(super) type Answers<'a> = BoxStream<'a, Answer>;
 
@@ -135,8 +135,7 @@ impl Pipeline<'_> {
     }
 
     async fn write(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), StreamError> {
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         let frame = wire::encode(&RaftRequest::Append(request));
         let bytes = frame.len() + REQUEST_BYTES;
         self.unanswered.push_back(SentRequest { previous, last, bytes });
@@ -152,12 +151,11 @@ impl Pipeline<'_> {
         };
         self.unanswered_bytes -= sent.bytes;
         // A later conflict means that a request has overtaken another. openraft would take it for a lost log.
-        let may_conflict =
-            !std::mem::replace(&mut self.has_answer, true) && sent.previous.is_some();
-        if matches!(answer, AppendEntriesResponse::Conflict) && !may_conflict {
+        let may_conflict = !std::mem::replace(&mut self.has_answer, true);
+        if matches!(answer, AppendReply::Conflict) && !may_conflict {
             return Err(self.peer.unexpected());
         }
-        Ok(answer.into_stream_result(sent.previous, sent.last))
+        answer.into_result(sent.previous, sent.last).ok_or_else(|| self.peer.unexpected())
     }
 }
 
@@ -180,7 +178,7 @@ async fn append_all(
             Some((answer, bytes)) = answers.next() => {
                 let Ok(answer) = answer else { return Err(StreamRefused::Failed) };
                 unanswered_bytes -= bytes;
-                let frame = wire::encode(&RaftReply::Append(answer));
+                let frame = wire::encode(&RaftReply::Append(AppendReply::from(answer)));
                 stream.send(&frame, READ_WITHIN).await.map_err(|_| StreamRefused::GivenUp)?;
             }
             frame = stream.receive(2 * QUIET_MAX) => {

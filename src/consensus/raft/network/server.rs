@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::{
-    LogIdOptionExt as _, Raft,
-    raft::{AppendEntriesRequest, VoteRequest},
-};
+use openraft::{LogIdOptionExt as _, Raft, raft::AppendEntriesRequest};
 use tokio::time::timeout;
 
 use crate::state::decode_state;
@@ -23,7 +20,7 @@ use super::super::{
     start::VOTE_MS,
     types::{Proposal, Types},
 };
-use super::wire::{self, Forwarded, RaftReply, RaftRequest, SnapshotHead};
+use super::wire::{self, Candidacy, Forwarded, RaftReply, RaftRequest, SnapshotHead};
 use super::{batch::append_within, pipeline};
 
 /// The longest snapshot that is accepted, in bytes. This is about a hundred times the state of the largest bot.
@@ -97,7 +94,7 @@ impl RaftServer {
                 };
                 // Requests that the leader has given up must not use up the streams while the disk stalls.
                 let done = timeout(within, appended).await.map_err(|error| failed(&error))?;
-                done.map(RaftReply::Append).map_err(|error| failed(&error))
+                done.map(|it| RaftReply::Append(it.into())).map_err(|error| failed(&error))
             }
             RaftRequest::Vote(_) | RaftRequest::PreVote(_)
                 if let Some(index) = self.stranger(node) =>
@@ -123,7 +120,7 @@ impl RaftServer {
 
     async fn vote(
         &self,
-        request: VoteRequest<Types>,
+        request: Candidacy,
         is_pre_vote: bool,
     ) -> Result<RaftReply, StreamRefused> {
         match timeout(Duration::from_millis(VOTE_MS), self.handle.vote(request, is_pre_vote)).await
@@ -315,7 +312,7 @@ mod tests {
         let server = leader().await;
         let before = server.handle.states().borrow().applied();
         let vote = Vote::new(99, NodeId(3));
-        let votes = || VoteRequest { vote, last_log_id: None, leadership_transfer: false };
+        let votes = || Candidacy { vote, last_log_id: None, is_transfer: false };
 
         for ask in [
             leads(NodeId(3)),

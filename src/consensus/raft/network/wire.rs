@@ -1,7 +1,7 @@
 //! The requests and replies between Raft peers.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -10,7 +10,7 @@ use crate::state::Outcome;
 use apolo_base::codec::{self, CodecError};
 use apolo_base::model::{LogIndex, NodeId};
 
-use super::super::types::{SnapshotMeta, Types, Vote};
+use super::super::types::{LogId, SnapshotMeta, Types, Vote};
 
 /// The version that is written.
 pub(super) const VERSION: u8 = 1;
@@ -19,8 +19,8 @@ pub(super) const VERSION: u8 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum RaftRequest {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Transfer(TransferLeaderRequest<Types>),
     /// The sender has a certificate of the cluster, and wants to become a member.
     Admit(NodeId),
@@ -42,10 +42,63 @@ impl RaftRequest {
     }
 }
 
+/// A request for a vote. openraft's own has other bytes than released nodes read.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::raft) struct Candidacy {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether a leader has told the sender to succeed it.
+    pub(crate) is_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for Candidacy {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let is_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, is_transfer }
+    }
+}
+
+/// A follower's answer to log entries.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum AppendReply {
+    Success,
+    /// It has the log only up to this entry. No node sends this.
+    PartialSuccess(Option<LogId>),
+    /// It lacks the entry before the first one.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<Types>> for AppendReply {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl AppendReply {
+    /// What this means for a request with the entries after `previous` up to `last`. `None` if it can't be its answer.
+    pub(super) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<Types>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(matching) => Ok(matching),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 /// The reply to a [`RaftRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum RaftReply {
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendReply),
     Vote(VoteResponse<Types>),
     Transfer(TransferLeaderResponse<Types>),
     /// The node gives no vote now: it has restarted or heard a leader recently, or is the better candidate.

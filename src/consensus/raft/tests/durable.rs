@@ -49,7 +49,7 @@ async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
         entries: vec![Entry { log_id: at(index), payload: EntryPayload::Blank }],
         leader_commit: Some(at(index)),
     };
-    handle.raft().append_entries(append(0)).await.unwrap();
+    handle.raft().append_entries(append(0)).await.unwrap().unwrap();
     hold.hold();
     let (raft, second) = (handle.raft().clone(), append(1));
     tokio::spawn(async move { raft.append_entries(second).await });
