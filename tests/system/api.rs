@@ -98,6 +98,7 @@ impl Source for Fake {
         let more = (0..self.more_shards.load(Ordering::SeqCst))
             .map(|nth| ShardRow { shard: ShardId(nth + 2), ..connected.clone() });
         StatusView {
+            unserved_ms: None,
             started: true,
             bot_name: None,
             application: None,

@@ -167,11 +167,8 @@ impl Parts {
         // 5. Start the node's tasks.
         let group_reports =
             groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let upkeep = self.start_background_tasks(
-            &member,
-            join(committing, group_reports).map(drop),
-            &stop.rest,
-        );
+        let tasks = join(committing, group_reports).map(drop);
+        let upkeep = self.start_background_tasks(&member, tasks, &stop.rest);
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
