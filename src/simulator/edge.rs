@@ -3,7 +3,11 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use rustls::{ServerConfig, crypto::ring::default_provider, pki_types::PrivatePkcs8KeyDer};
-use tokio::{io::copy_bidirectional, net::TcpStream, time::timeout};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpSocket, TcpStream},
+    time::timeout,
+};
 use tokio_rustls::TlsAcceptor;
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
@@ -60,9 +64,15 @@ impl Edge {
     /// Serves a TLS connection through a plain one to the same port, on which the faults act.
     pub(super) async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         let Some((config, _)) = &self.tls else { return Ok(()) };
+        // The rules about addresses should see the client's, which only loopback allows.
+        let from = stream.peer_addr()?.ip();
+        let socket = if self.addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if from.is_loopback() && from.is_ipv4() && self.addr.is_ipv4() {
+            socket.bind((from, 0).into())?;
+        }
         let accepted = TlsAcceptor::from(config.clone()).accept(stream);
         let mut outer = timeout(HANDSHAKE_TIMEOUT, accepted).await??;
-        let mut inner = TcpStream::connect(self.addr).await?;
+        let mut inner = socket.connect(self.addr).await?;
         inner.set_nodelay(true)?;
         if copy_bidirectional(&mut outer, &mut inner).await.is_err() {
             // A reset stays a reset.

@@ -7,7 +7,7 @@ use apolo::{
     simulator::{Distortion, Fault, Options, Simulator, When},
 };
 use futures_util::future::join_all;
-use harness::{discord::small_bot, nodes::TOKEN, said, until, until_within};
+use harness::{discord::small_bot, nodes::TOKEN, said, until};
 
 use super::{Report, trusting, tunnel::proxy_to, with_tls};
 
@@ -49,6 +49,7 @@ async fn a_trial_spends_what_it_says_breaks_no_rule_and_prints_no_secret() {
     );
     let report = String::from_utf8_lossy(&output.stdout);
     assert_eq!(report.lines().filter(|line| line.starts_with("holds ")).count(), 6, "{text}");
+    assert!(report.contains("not tested  the same for larger bots"), "{text}");
     assert_eq!(text.matches("RESUME behind").count(), 2, "{text}");
     assert_eq!((truth.identifies.len(), truth.broken.len()), (3, 0), "{truth:?}");
     let guild = discord.guild_ids(apolo::ShardId(0), ShardTotal::ONE)[0].to_string();
@@ -109,19 +110,44 @@ async fn each_behaviour_changes_only_its_own_finding() {
 }
 
 #[tokio::test]
-async fn a_full_buffer_that_asks_and_then_ends_its_session_is_described() {
-    let discord = busy_discord(test_bot()).await;
-    let unacknowledged = || discord.truth().sessions.get(2).map_or(0, |it| it.sent - it.heartbeat);
-    let overflows = async {
-        let close = Fault::Close { code: Some(4009), when: When::Now };
-        for (count, fault) in [(105, Fault::AskHeartbeat), (150, close)] {
-            let is_due = async || unacknowledged() >= count;
-            until_within(Duration::from_secs(120), "a full buffer", is_due).await;
-            discord.inject(fault).unwrap();
-        }
-    };
+async fn a_discord_that_keeps_30_events_breaks_the_promise_of_the_buffer() {
+    let discord = busy_discord(Options { buffer: Some(30), ..test_bot() }).await;
 
-    let (report, ()) = tokio::join!(Report::of(&discord, LIVE, &[]), overflows);
+    Report::of(&discord, LIVE, &[]).await.finds("buffer", "failure", "was refused");
+}
+
+#[tokio::test]
+async fn a_discord_that_ends_sessions_with_old_heartbeats_breaks_the_promise_of_the_replay() {
+    let discord = busy_discord(test_bot()).await;
+    discord.end_old_heartbeats();
+
+    let text = said(&Report::plain(&discord, LIVE, &[]).await);
+
+    assert!(text.contains("BROKEN a failover, a drain or a restart"), "{text}");
+    assert!(text.contains("`--heartbeats last`") && !text.contains("holds a shard"), "{text}");
+}
+
+#[tokio::test]
+async fn a_discord_that_refuses_other_addresses_breaks_only_that_promise() {
+    let (discord, certificate) =
+        with_tls(None, Options { event_rate: EVENT_RATE, ..test_bot() }).await;
+    discord.refuse_other_addresses();
+    let proxy = format!("--resume-proxy={}", proxy_to(discord.addr()).await);
+
+    let output =
+        Report::plain(&discord, &[LIVE, &[&proxy]].concat(), &[trusting(&certificate)]).await;
+
+    let text = said(&output);
+    assert!(text.contains("BROKEN another machine can take a session over"), "{text}");
+    assert_eq!(text.matches(" holds a ").count(), 5, "{text}");
+}
+
+#[tokio::test]
+async fn a_full_buffer_that_asks_and_then_ends_its_session_is_described() {
+    let discord = busy_discord(Options { buffer: Some(150), ..test_bot() }).await;
+    discord.end_full_sessions(Some(105));
+
+    let report = Report::of(&discord, LIVE, &[]).await;
 
     report.finds("buffer", "ok", "op 1 came after 1");
     report.finds("buffer", "ok", "ended the live session");
@@ -139,7 +165,7 @@ async fn the_user_is_asked_for_reactions_if_answers_are_not_replayed() {
 }
 
 #[tokio::test]
-#[ignore = "long: it takes three minutes, as at Discord"]
+#[ignore = "long: it takes four minutes, as at Discord"]
 async fn in_a_silent_guild_the_trials_make_their_own_events() {
     let heartbeat_interval = Options::default().heartbeat_interval;
     let discord = Simulator::start(Options { heartbeat_interval, ..test_bot() }).await.unwrap();

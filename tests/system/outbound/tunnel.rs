@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr};
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
 
 /// Serves until the test ends. Returns the value for `HTTPS_PROXY`.
@@ -27,7 +27,10 @@ async fn tunnel(mut client: TcpStream, discord: SocketAddr) -> io::Result<()> {
     if !head.starts_with("CONNECT ") || !head.contains("Basic Ym90Omh1bnRlcjI=") {
         return client.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n").await;
     }
-    let mut server = TcpStream::connect(discord).await?;
+    // From another address than a direct connection.
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 0, 2], 0).into())?;
+    let mut server = socket.connect(discord).await?;
     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
     copy_bidirectional(&mut client, &mut server).await.map(drop)
 }

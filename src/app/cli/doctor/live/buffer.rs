@@ -1,9 +1,11 @@
 //! What Discord does when more events are unacknowledged than it keeps.
 
+use std::fmt;
+
 use super::{
     Finding,
     replay::Replay,
-    resumes::NO_EVENTS,
+    resumes::{NAME_LAST_EVENT, NO_EVENTS},
     session::{Interruption, TrialSession},
 };
 use apolo_discord::gateway::ReplayBuffer;
@@ -25,53 +27,89 @@ struct Overflow {
     replayed: u64,
 }
 
+/// First tries as many events as apolo relies on, because a RESUME that is refused after more does not tell how many were kept.
 pub(super) async fn overflow(session: &mut TrialSession<'_>) -> Result<Finding, String> {
     let buffer = ReplayBuffer::of(u32::try_from(session.guilds.len()).unwrap_or(u32::MAX));
+    let relied_on = ReplayBuffer::SMALLEST.three_quarters();
+    let within = leave_unacknowledged(session, relied_on as usize).await?;
+    if within.events == 0 {
+        return Ok(Finding::skipped("buffer", NO_EVENTS));
+    }
+    if !within.end.as_ref().is_ok_and(Replay::is_complete) {
+        return Ok(Finding::failure("buffer", within.to_string(), within.fix()));
+    }
+    if within.events < relied_on {
+        return Ok(Finding::skipped("buffer", format!("{within}; that is fewer than {relied_on}")));
+    }
+    let beyond = leave_unacknowledged(session, UNACKNOWLEDGED_EVENTS).await?;
+    Ok(judge(&beyond, buffer))
+}
+
+async fn leave_unacknowledged(
+    session: &mut TrialSession<'_>,
+    count: usize,
+) -> Result<Overflow, String> {
     session.confirm_events().await?;
     let after = session.hold(u64::MAX);
     session.asked_at = None;
-    let made = session.make_events(UNACKNOWLEDGED_EVENTS, session.source).await;
+    let made = session.make_events(count, session.source).await;
     let (events, asked_at) = (session.last() - after, session.asked_at.map(|it| it - after));
-    let end = match made {
-        Ok(0) => return Ok(Finding::skipped("buffer", NO_EVENTS)),
-        Ok(_) => Ok(session.replay(after, None).await?),
+    let (events, end) = match made {
+        Ok(0) => (0, Ok(Replay::Came { came: 0, wanted: 0 })),
+        Ok(_) => (events, Ok(session.replay(after, None).await?)),
         Err(Interruption::Other(cause)) => {
             return Err(format!("after {events} unacknowledged events: {cause}"));
         }
         Err(end) => {
             session.is_lost = true;
-            Err(end.to_string())
+            (events.max(1), Err(end.to_string()))
         }
     };
-    Ok(judge(&Overflow { events, asked_at, end, replayed: session.replayed }, buffer))
+    Ok(Overflow { events, asked_at, end, replayed: session.replayed })
+}
+
+impl Overflow {
+    /// The most events that Discord can have kept, if it has not kept all.
+    fn kept_at_most(&self) -> Option<u64> {
+        match &self.end {
+            Ok(replay) if replay.is_complete() => None,
+            Ok(Replay::Came { .. }) => Some(self.replayed),
+            Ok(Replay::Refused(_)) => Some(self.events.saturating_sub(1)),
+            Err(_) => Some(self.events),
+        }
+    }
+
+    const fn fix(&self) -> &'static str {
+        if self.end.is_err() { NAME_LAST_EVENT } else { TOO_SMALL }
+    }
+}
+
+impl fmt::Display for Overflow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { events, asked_at, end, replayed } = self;
+        let asked = asked_at
+            .map_or_else(|| "no op 1 came".to_owned(), |it| format!("op 1 came after {it}"));
+        write!(f, "with {events} unacknowledged events, {asked}, and ")?;
+        match end {
+            Ok(replay @ Replay::Came { .. }) if !replay.is_complete() => {
+                write!(f, "a RESUME {replay}; its replay had {replayed} in all")
+            }
+            Ok(replay) => write!(f, "a RESUME {replay}"),
+            Err(reason) => write!(f, "Discord ended the live session: {reason}"),
+        }
+    }
 }
 
 /// apolo relies on three quarters of the buffer while a session is connected, and on all of it for a RESUME.
-fn judge(Overflow { events, asked_at, end, replayed }: &Overflow, buffer: ReplayBuffer) -> Finding {
-    let asked =
-        asked_at.map_or_else(|| "no op 1 came".to_owned(), |it| format!("op 1 came after {it}"));
-    let (outcome, kept) = match end {
-        Ok(replay @ Replay::Came { .. }) if replay.is_complete() => {
-            (format!("a RESUME {replay}"), None)
-        }
-        Ok(replay @ Replay::Came { .. }) => {
-            (format!("a RESUME {replay}; its replay had {replayed} in all"), Some(*replayed))
-        }
-        Ok(replay @ Replay::Refused(_)) => {
-            (format!("a RESUME {replay}"), Some(events.saturating_sub(1)))
-        }
-        Err(reason) => (format!("Discord ended the live session: {reason}"), Some(*events)),
-    };
-    let detail = format!("with {events} unacknowledged events, {asked}, and {outcome}");
-    if kept.is_some_and(|kept| kept < buffer.events()) {
-        Finding::failure("buffer", detail, TOO_SMALL)
-    } else if asked_at.is_some_and(|at| at < buffer.three_quarters()) {
-        Finding::warning("buffer", detail, TOO_SMALL)
-    } else if *events < buffer.events() {
-        let detail = format!("{detail}; that is too few for a buffer of {}", buffer.events());
-        Finding::skipped("buffer", detail)
+fn judge(overflow: &Overflow, buffer: ReplayBuffer) -> Finding {
+    if overflow.kept_at_most().is_some_and(|kept| kept < buffer.events()) {
+        Finding::failure("buffer", overflow.to_string(), overflow.fix())
+    } else if overflow.asked_at.is_some_and(|at| at < buffer.three_quarters()) {
+        Finding::warning("buffer", overflow.to_string(), TOO_SMALL)
+    } else if overflow.events < ReplayBuffer::SMALLEST.events() {
+        Finding::skipped("buffer", format!("{overflow}; that is too few to fill a buffer"))
     } else {
-        Finding::ok("buffer", detail)
+        Finding::ok("buffer", format!("{overflow}; the figures for larger bots were not tested"))
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) async fn checks(
     }
     tell(&format!(
         "This logs in as {}, and spends {} to {} of the {left} identifies that are left today.\n\
-         It takes three minutes, and sends no message. Use a test bot with one guild that runs nowhere else.",
+         It takes four minutes, and sends no message. Use a test bot with one guild that runs nowhere else.",
         escaped(&application.name),
         IDENTIFIES.0,
         IDENTIFIES.1

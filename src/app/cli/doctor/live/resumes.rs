@@ -22,6 +22,9 @@ const AWAY_FOR_INTERVALS: f64 = 1.46;
 
 pub(super) const NO_EVENTS: &str = "no event came that could be asked for again";
 
+pub(super) const NAME_LAST_EVENT: &str =
+    "run all nodes with `--heartbeats last`, and report this to apolo's maintainers";
+
 const LOSES_EVENTS: &str = "report this to apolo's maintainers: a failover can lose events";
 
 /// Finds out whether requests for members make events that Discord replays. Otherwise the user has to make some.
@@ -35,19 +38,38 @@ pub(super) async fn replays_answers(session: &mut TrialSession<'_>) -> Result<bo
 
 /// Heartbeats name the checkpoint, and a new owner resumes there.
 pub(super) async fn at_named_event(session: &mut TrialSession<'_>) -> Result<Finding, String> {
-    session.hold(BEHIND_MAX);
-    if session.make_events(REPLAYED_EVENTS, session.source).await? == 0 {
-        return Ok(Finding::skipped("replay", NO_EVENTS));
-    }
     let span = session.heartbeat_interval().mul_f64(NAMED_FOR_INTERVALS);
-    session.listen_until(Instant::now() + span).await?;
-    session.confirm_events().await?;
+    match name_older_event(session, span).await {
+        Ok(0) => return Ok(Finding::skipped("replay", NO_EVENTS)),
+        Ok(_) => {}
+        Err(Interruption::Other(cause)) => return Err(cause),
+        Err(end) => {
+            session.is_lost = true;
+            let detail =
+                format!("Discord ended the session while heartbeats named an older event: {end}");
+            return Ok(Finding::failure("replay", detail, NAME_LAST_EVENT));
+        }
+    }
     let replay = session.replay(session.named(), None).await?;
     let detail = format!(
         "after heartbeats had named an older event for {} s, a RESUME there {replay}",
         span.as_secs()
     );
     Ok(judge("replay", &replay, detail, LOSES_EVENTS))
+}
+
+/// Makes some events, and leaves them unacknowledged for this time. Returns their number.
+async fn name_older_event(
+    session: &mut TrialSession<'_>,
+    span: Duration,
+) -> Result<usize, Interruption> {
+    session.hold(BEHIND_MAX);
+    let events = session.make_events(REPLAYED_EVENTS, session.source).await?;
+    if events > 0 {
+        session.listen_until(Instant::now() + span).await?;
+        session.confirm_events().await?;
+    }
+    Ok(events)
 }
 
 /// apolo assumes the worst answer, so none is a failure.
