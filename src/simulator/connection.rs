@@ -1,6 +1,6 @@
 //! One gateway connection, from the upgrade to its end.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::SplitStream};
 use tokio::{
@@ -21,7 +21,9 @@ use super::{
     protocol::{self, ProtocolState, Request, Resume},
     rules::{Rule, Violation},
     session::SessionTransport,
-    truth::ConnectionEnd,
+    shard::ShardState,
+    strictness::SESSION_TIMED_OUT,
+    truth::{ConnectionEnd, SessionEnd},
     voice,
     wire::{ThrottledStream, Valve},
     writer::{ConnectionWriter, Order},
@@ -33,6 +35,7 @@ pub(super) struct ConnectionLine {
     pub core: Arc<SimulatorCore>,
     pub id: u64,
     pub url: Url,
+    pub address: Option<IpAddr>,
     pub transport: SessionTransport,
     pub orders: mpsc::Sender<Order>,
     pub valve: Arc<Valve>,
@@ -41,12 +44,13 @@ pub(super) struct ConnectionLine {
 
 /// Serves a gateway connection. The stream still contains the upgrade request, whose query is `query`.
 pub(super) async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, url: Url, query: String) {
+    let address = stream.peer_addr().ok().map(|it| it.ip());
     let (wire, valve) = ThrottledStream::new(stream);
     let (sender, orders) = mpsc::channel(ORDERS_MAX);
     let kill = CancellationToken::new();
     let id = core.open(url, sender.clone(), valve.clone(), kill.clone());
     let end = tokio::select! {
-        end = accept(&core, id, wire, (url, &query), (sender, orders), valve, &kill) => end,
+        end = accept(&core, id, wire, (url, &query, address), (sender, orders), valve, &kill) => end,
         () = kill.cancelled() => ConnectionEnd::Cut,
         () = core.stopped() => ConnectionEnd::Cut,
     };
@@ -57,7 +61,7 @@ async fn accept(
     core: &Arc<SimulatorCore>,
     id: u64,
     mut wire: ThrottledStream,
-    (url, query): (Url, &str),
+    (url, query, address): (Url, &str, Option<IpAddr>),
     (sender, orders): (mpsc::Sender<Order>, mpsc::Receiver<Order>),
     valve: Arc<Valve>,
     kill: &CancellationToken,
@@ -95,7 +99,7 @@ async fn accept(
             protocol::FALLBACK
         }
     };
-    let line = ConnectionLine { core, id, url, transport, orders: sender, valve, kill };
+    let line = ConnectionLine { core, id, url, address, transport, orders: sender, valve, kill };
     Box::pin(line.converse(socket, orders)).await
 }
 
@@ -231,18 +235,25 @@ impl ConnectionLine {
         let shard = reach.as_ref().and_then(|reach| reach.shard);
         if let Some(session) = reach.and_then(|reach| reach.session)
             && let Some(home) = self.core.session_shard(&session)
-            && let Some(own) = home.lock().session(&session)
-            && own.connection() == Some(self.id)
             && let Some(sequence) = sequence
-            && !own.heard(sequence, self.core.options.trim_at_heartbeat)
         {
-            self.core.broke(
-                Rule::HeartbeatSequence,
-                &format!("heartbeat with the sequence number {sequence}"),
-            );
+            self.take_heartbeat(&mut home.lock(), &session, sequence);
         }
         if self.core.strike(Step::Heartbeat, shard, Some(self.url)).is_none() {
             self.order(Order::Text(Cow::Borrowed(payload::HEARTBEAT_ACK)));
+        }
+    }
+
+    fn take_heartbeat(&self, state: &mut ShardState, session: &str, sequence: u64) {
+        let Some(own) = state.session(session).filter(|it| it.connection() == Some(self.id)) else {
+            return;
+        };
+        if own.is_old(sequence) && super::core::lock(&self.core.strictness).ends_old_heartbeats {
+            self.core.end_session(state, session, SessionEnd::Invalidated);
+            self.order(Order::Close(Some(SESSION_TIMED_OUT)));
+        } else if !own.heard(sequence, self.core.options.trim_at_heartbeat) {
+            let detail = format!("heartbeat with the sequence number {sequence}");
+            self.core.broke(Rule::HeartbeatSequence, &detail);
         }
     }
 

@@ -48,6 +48,7 @@ mod scenario;
 mod server;
 mod session;
 mod shard;
+mod strictness;
 mod truth;
 mod voice;
 mod wire;

@@ -159,7 +159,7 @@ fn begin(
         let keep = core.options.buffer_for(guilds);
         let mut session =
             SimulatedSession::new(id.clone(), place, how, (line.id, core.now_ms()), keep);
-        session.view = view;
+        (session.view, session.address) = (view, line.address);
         let bot = bot_id(core.options.seed);
         let ready = payload::ready(&session, bot, own.iter().map(|(_, it)| it.id), &resume_url);
         session.push(Body::Text { name: "READY", data: ready.into() });
@@ -249,6 +249,9 @@ fn take_up(
             LoginAnswer::InvalidSession(false),
             "not the version and compression of the session".to_owned(),
         ));
+    }
+    if lock(&core.strictness).refuses_other_addresses && member.session.address != line.address {
+        return Err((LoginAnswer::InvalidSession(false), "another address".to_owned()));
     }
     let before = member.session.connection();
     if before.is_some() && !core.options.resume_takes_over {

@@ -105,7 +105,11 @@ impl PartState {
             self.spread(&event, before, shards.iter().map(|shard| &**shard).zip(is_sent));
             self.history.note(event);
         }
-        shards.iter().for_each(|shard| shard.lock().wake_writers());
+        for shard in &shards {
+            let state = &mut shard.lock();
+            core.follow_buffers(state);
+            state.wake_writers();
+        }
         shards.iter().flat_map(|shard| shard.lock().overrun()).collect()
     }
 

@@ -1,6 +1,6 @@
 //! One session: the events that were sent, and those that a RESUME can replay.
 
-use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{collections::VecDeque, net::IpAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -80,6 +80,8 @@ pub(super) struct SimulatedSession {
     pub began_ms: u64,
     /// Whether it gets no interactions.
     pub is_deaf: bool,
+    /// Where its IDENTIFY came from.
+    pub address: Option<IpAddr>,
     attachment: Attachment,
     /// In ascending order. Events after `sent` are still to be sent.
     entries: VecDeque<SentDispatch>,
@@ -91,6 +93,10 @@ pub(super) struct SimulatedSession {
     cursor: u64,
     sent: u64,
     heartbeat: u64,
+    /// The last sent event when the previous heartbeat of this connection came.
+    sent_at_heartbeat: u64,
+    /// Whether op 1 waits for its answer.
+    is_asked: bool,
     /// The highest number that a heartbeat or a RESUME has named, if these free the buffer.
     named: u64,
     trimmed: u64,
@@ -116,6 +122,7 @@ impl SimulatedSession {
             view: GuildView::default(),
             began_ms,
             is_deaf: false,
+            address: None,
             attachment: Attachment::Live { connection },
             entries: VecDeque::new(),
             keep,
@@ -125,6 +132,8 @@ impl SimulatedSession {
             cursor: 0,
             sent: 0,
             heartbeat: 0,
+            sent_at_heartbeat: 0,
+            is_asked: false,
             named: 0,
             trimmed: 0,
             skipped: Vec::new(),
@@ -221,12 +230,32 @@ impl SimulatedSession {
         self.connection().is_some() && self.entries.len() > self.keep.max(UNSENT_MAX)
     }
 
+    /// Whether more events are unacknowledged than it keeps.
+    pub(super) fn is_full(&self) -> bool {
+        self.unacknowledged() > self.keep as u64
+    }
+
+    /// Whether op 1 is due, because so many events are unacknowledged. It is due only once until a heartbeat comes.
+    pub(super) fn ask_from(&mut self, count: u64) -> bool {
+        self.unacknowledged() >= count && !std::mem::replace(&mut self.is_asked, true)
+    }
+
+    fn unacknowledged(&self) -> u64 {
+        self.cursor.saturating_sub(self.heartbeat.max(self.named).max(self.opening))
+    }
+
+    /// Whether a heartbeat with this number leaves out events from before the previous heartbeat.
+    pub(super) const fn is_old(&self, sequence: u64) -> bool {
+        sequence < self.sent_at_heartbeat
+    }
+
     /// Handles a heartbeat with this sequence number. Returns whether the number is valid.
     pub(super) fn heard(&mut self, sequence: u64, trim: bool) -> bool {
         if !(self.named..=self.sent).contains(&sequence) {
             return false;
         }
         self.heartbeat = self.heartbeat.max(sequence);
+        (self.sent_at_heartbeat, self.is_asked) = (self.cursor, false);
         if trim {
             self.free_up_to(sequence);
         }
@@ -261,7 +290,7 @@ impl SimulatedSession {
     /// Gives a connection the events after `from`, and returns their number.
     pub(super) fn attach(&mut self, from: u64, connection: u64) -> u64 {
         self.attachment = Attachment::Live { connection };
-        self.succeeded_at = None;
+        (self.succeeded_at, self.sent_at_heartbeat, self.is_asked) = (None, 0, false);
         self.cursor = from;
         let first = self.entries.partition_point(|entry| entry.sequence <= from);
         (self.entries.len() - first) as u64

@@ -78,6 +78,9 @@ const SECOND_CLIENT_SHARE: f64 = 0.4;
 /// The part of the runs with faults and copies of guilds in which members change, and are requested.
 const MEMBERS_SHARE: f64 = 0.5;
 
+/// The part of the runs with faults in which Discord keeps fewer events than the nodes assume.
+const SMALL_BUFFER_SHARE: f64 = 0.15;
+
 /// What the command line chooses instead of the seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Choices {
@@ -204,6 +207,7 @@ impl Plan {
                     random,
                     &[1_000, 3_000, 10_000, 41_250],
                 )),
+                size_max: None,
             },
             ..Self::calm(nodes, bot, planted)
         };
@@ -237,6 +241,9 @@ impl Plan {
             && random.random_bool(MEMBERS_SHARE)
         {
             plan.loads.push(Load::Members);
+        }
+        if random.random_bool(SMALL_BUFFER_SHARE) {
+            (plan.buffers.size_max, plan.buffers.when_full) = (Some(120), WhenFull::AsksAndEnds);
         }
         plan
     }

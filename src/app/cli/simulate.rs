@@ -66,6 +66,12 @@ pub(super) struct Arguments {
     /// Keep acknowledged events too, until the buffer is full
     #[arg(long, conflicts_with = "trim_at_heartbeat")]
     keep_acknowledged: bool,
+    /// Events that a session keeps for a RESUME [default: 75 for each guild, from 100 to 3,500]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    buffer: Option<u16>,
+    /// Ask for a heartbeat when three quarters of --buffer are unacknowledged, and end the session when it is full
+    #[arg(long, requires = "buffer")]
+    end_when_full: bool,
     /// Replay READY and earlier RESUMED events on RESUME, instead of skipping them
     #[arg(long)]
     replay_ready: bool,
@@ -145,6 +151,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     if arguments.real_sizes {
         simulator.use_real_sizes();
     }
+    if arguments.end_when_full {
+        simulator.end_full_sessions(arguments.buffer.map(|it| u64::from(it) * 3 / 4));
+    }
     let certificate = arguments.tls.as_deref().zip(simulator.certificate());
     let _published = certificate.map(|(path, pem)| publish(path, pem)).transpose()?;
     if let Some(scenario) = scenario {
@@ -199,6 +208,7 @@ fn options(arguments: &Arguments) -> Result<Options, CommandFailure> {
         session_start_remaining: arguments.identifies,
         session_timeout: arguments.session_timeout,
         trim_at_heartbeat: arguments.trim_at_heartbeat || !arguments.keep_acknowledged,
+        buffer: arguments.buffer.map(usize::from),
         replay_ready: arguments.replay_ready,
         tiny_guilds: arguments.tiny_guilds,
         ready_at_zero: arguments.ready_at_zero,

@@ -78,6 +78,9 @@ pub struct Config {
     /// Whether a process on the cluster's gateway gets the events that a lost one may have read.
     #[doc(hidden)]
     pub repeats: bool,
+    /// Whether heartbeats to Discord name the last event, and not the checkpoint.
+    #[doc(hidden)]
+    pub names_last_event: bool,
     /// How a deploy replaces a process of the bot.
     #[doc(hidden)]
     pub deploy: DeployOrder,
@@ -279,6 +282,7 @@ impl Default for Config {
             gateway_addr: None,
             spares: false,
             repeats: true,
+            names_last_event: false,
             deploy: DeployOrder::Auto,
             bot_release: None,
             always_restarts: None,

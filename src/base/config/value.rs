@@ -192,6 +192,14 @@ pub(super) fn switch(text: &str) -> Result<bool, Invalid> {
     }
 }
 
+pub(super) fn names_last_event(text: &str) -> Result<bool, Invalid> {
+    match text.to_ascii_lowercase().as_str() {
+        "checkpoint" => Ok(false),
+        "last" => Ok(true),
+        _ => Err(Invalid::new("is neither checkpoint nor last")),
+    }
+}
+
 pub(super) fn log_format(text: &str) -> Result<LogFormat, Invalid> {
     match text.to_ascii_lowercase().as_str() {
         "text" => Ok(LogFormat::Text),

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{
     batch::ItemBatch,
     control::{HEARTBEAT, ResumeFrom},
+    estimate::BufferEstimate,
     feed::Intake,
     interactions::Interactions,
     losses::EventLoss,
@@ -37,6 +38,8 @@ pub(super) struct ShardMemory {
     pub(super) session: Option<Session>,
     pub(super) turn: OwnTurn,
     pub(super) acknowledged: Acknowledged,
+    estimate: BufferEstimate,
+    names_last_event: bool,
     pub(super) presence: SessionPresence,
     /// Whether the IDENTIFY has a presence.
     has_presence: bool,
@@ -67,6 +70,8 @@ impl ShardMemory {
             session,
             turn: OwnTurn::new(options.turns.clone()),
             acknowledged: Acknowledged::new(after, ReplayBuffer::SMALLEST),
+            estimate: BufferEstimate::default(),
+            names_last_event: options.names_last_event,
             presence: SessionPresence::default(),
             has_presence: options.profile.has_presence(),
             shard: options.shard,
@@ -95,6 +100,7 @@ impl ShardMemory {
         };
         self.sequencer = Sequencer::started_by(ready);
         self.acknowledged = Acknowledged::new(Sequence(0), ReplayBuffer::of(guilds));
+        self.estimate.count_from(Sequence(ready.0.saturating_add(guilds.into())));
         self.presence = SessionPresence::identified(self.has_presence);
         self.publisher.session(Some(&session));
         self.session = Some(session.clone());
@@ -108,6 +114,8 @@ impl ShardMemory {
 
     /// Reads what the agent has last said. The checkpoint is at the start while the session is not committed.
     pub(super) fn follow_committed(&mut self) -> Option<CommittedShard> {
+        self.acknowledged.limit = self.estimate.limit(Instant::now());
+        self.publisher.received.set_buffer_limit(self.acknowledged.limit);
         let committed = self.publisher.received.committed()?;
         let start = self.position(Sequence(0));
         if committed.checkpoint.session != start.session {
@@ -119,7 +127,8 @@ impl ShardMemory {
 
     /// The payload of a heartbeat that leaves now.
     pub(super) fn next_heartbeat(&mut self) -> String {
-        let committed = self.follow_committed();
+        let committed =
+            self.follow_committed().filter(|it| !self.names_last_event || it.is_stopping);
         let Some(session) = &self.session else { return HEARTBEAT.to_owned() };
         let Heartbeat { named, passed } = self.acknowledged.beat(
             self.sequencer.last(),
@@ -132,6 +141,37 @@ impl ShardMemory {
             self.report_passed(checkpoint, named);
         }
         serde_json::json!({ "op": 1, "d": sent }).to_string()
+    }
+
+    /// Notes op 1.
+    pub(super) fn note_asked(&mut self, now: Instant) {
+        self.acknowledged.ask();
+        self.estimate.ask(self.last_received(), now);
+    }
+
+    /// Notes the answer to a heartbeat.
+    pub(super) fn note_confirmed(&mut self, now: Instant) {
+        self.estimate.confirm(self.acknowledged.named(), self.last_received(), now);
+    }
+
+    /// Discord has ended the session. Lowers the estimate of its buffer, if a full one may have been the cause.
+    pub(super) fn learn_from_loss(&mut self) {
+        let assumed = self.acknowledged.buffer();
+        if let Some(buffer) = self.estimate.lose(assumed, Instant::now()) {
+            metrics::counter!("apolo_gateway_buffers_lowered_total").increment(1);
+            self.publisher.received.note_loss(EventLoss::SmallBuffer);
+            warn!(
+                shard = self.shard.number().0,
+                events = buffer.events(),
+                assumed = assumed.events(),
+                "Discord has ended a session with many unacknowledged events, so heartbeats now come sooner; if it happens again, set `--heartbeats last`"
+            );
+        }
+    }
+
+    /// The last event that has come, even if the queue had no room for it.
+    fn last_received(&self) -> Sequence {
+        self.sequencer.last().max(self.publisher.received.sequence())
     }
 
     fn report_passed(&mut self, checkpoint: Sequence, named: Sequence) {
@@ -151,6 +191,7 @@ impl ShardMemory {
     /// Notes that Discord may have forgotten the events up to this one, because the session goes on after it.
     pub(super) fn resume_after(&mut self, sequence: Sequence) {
         self.acknowledged.resume_after(sequence);
+        self.estimate.count_from(self.acknowledged.named());
         self.publisher.received.set_named(self.position(self.acknowledged.named()));
     }
 
@@ -218,6 +259,7 @@ impl ShardMemory {
     pub(super) fn disconnect(&mut self, reason: &str) {
         self.publisher.ended(reason);
         if std::mem::take(&mut self.connected) {
+            self.estimate.disconnect(self.last_received(), Instant::now());
             self.feed.mark(FeedMarker::Disconnected { reason: reason.to_owned() });
         }
     }

@@ -51,7 +51,7 @@ impl GatewayConnection<'_> {
                 self.dispatch(envelope.sequence.map(Sequence), name, json)
             }
             opcode::HEARTBEAT => {
-                self.core.acknowledged.ask();
+                self.core.note_asked(self.now);
                 PASS
             }
             opcode::RECONNECT => ended(Cause::Reconnect, "Discord asked to reconnect (op 7)"),
@@ -63,6 +63,7 @@ impl GatewayConnection<'_> {
             opcode::HELLO => self.hello(&json),
             opcode::HEARTBEAT_ACK => {
                 self.paused = Duration::ZERO;
+                self.core.note_confirmed(self.now);
                 self.core.publisher.received.count_heartbeat();
                 let latency = self.link.latency();
                 self.core.publisher.latency(latency);

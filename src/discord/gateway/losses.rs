@@ -12,6 +12,8 @@ pub enum EventLoss {
     Omitted,
     /// A payload was too large, or nested too deep, or could not be decompressed.
     Skipped,
+    /// Discord has ended a live session, perhaps because its buffer is smaller than assumed.
+    SmallBuffer,
     /// A cause that a later version knows.
     #[serde(other)]
     Other,

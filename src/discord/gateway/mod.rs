@@ -42,6 +42,7 @@ mod clock;
 mod connection;
 mod control;
 pub mod dial;
+mod estimate;
 mod feed;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

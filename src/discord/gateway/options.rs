@@ -33,6 +33,8 @@ pub struct GatewayOptions {
     /// The number of the shard's last session, even if that can't be resumed. The next session gets this number plus
     /// one.
     pub previous: SessionNumber,
+    /// Whether heartbeats name the last event, as those of libraries do, and not the checkpoint.
+    pub names_last_event: bool,
     /// Deadlines within a connection.
     pub timers: Timers,
     /// Waits between connections.
@@ -68,6 +70,7 @@ impl GatewayOptions {
             hosts: Hosts::discord(),
             resume: None,
             previous: SessionNumber::default(),
+            names_last_event: false,
             timers: Timers::default(),
             backoff: Backoff::default(),
             turns: None,

@@ -17,6 +17,9 @@ const EVENTS_OF_A_GUILD: u64 = 75;
 const EVENTS_MIN: u64 = 100;
 const EVENTS_MAX: u64 = 3_500;
 
+/// Fewer unacknowledged events than this fill no buffer. So they can't be why Discord sends op 1, or ends a session.
+const MANY_EVENTS: u64 = 75;
+
 /// A replay may lack this many numbers at its start without a lost event, because READY and each RESUMED use one up.
 pub const HARMLESS_HOLE_MAX: u64 = 3;
 
@@ -31,6 +34,11 @@ impl ReplayBuffer {
     /// The buffer of a session with this many guilds.
     pub fn of(guilds: u32) -> Self {
         Self((u64::from(guilds) * EVENTS_OF_A_GUILD).clamp(EVENTS_MIN, EVENTS_MAX))
+    }
+
+    /// The buffer that this many unacknowledged events have filled, if they are enough for that.
+    pub(super) fn seen(events: u64) -> Option<Self> {
+        (events >= MANY_EVENTS).then_some(Self(events.min(EVENTS_MAX)))
     }
 
     pub const fn events(self) -> u64 {
@@ -67,7 +75,10 @@ pub struct CommittedShard {
 pub(super) struct Acknowledged {
     /// It never falls, because a gateway may answer that with 4007.
     named: Sequence,
+    /// By the session's guilds.
     buffer: ReplayBuffer,
+    /// By what the shard has learned (`estimate.rs`).
+    pub(super) limit: ReplayBuffer,
     /// Whether Discord has asked for the next heartbeat, which probably means that its buffer is full.
     is_asked: bool,
     /// Whether an extra heartbeat waits to be sent.
@@ -85,15 +96,15 @@ pub(super) struct Heartbeat {
 impl Acknowledged {
     /// A session in which Discord may have forgotten the events up to `named`.
     pub(super) const fn new(named: Sequence, buffer: ReplayBuffer) -> Self {
-        Self { named, buffer, is_asked: false, has_extra: false }
+        Self { named, buffer, limit: ReplayBuffer::LARGEST, is_asked: false, has_extra: false }
     }
 
     pub(super) const fn named(&self) -> Sequence {
         self.named
     }
 
-    pub(super) const fn buffer(&self) -> ReplayBuffer {
-        self.buffer
+    pub(super) fn buffer(&self) -> ReplayBuffer {
+        self.buffer.min(self.limit)
     }
 
     /// Takes a later estimate. After a crash, a shard may count its first guilds only during the replay.
@@ -103,7 +114,8 @@ impl Acknowledged {
 
     /// Notes a RESUME after this event, or that a replay has begun after it.
     pub(super) fn resume_after(&mut self, sequence: Sequence) {
-        *self = Self::new(self.named.max(sequence), self.buffer);
+        *self =
+            Self { named: self.named.max(sequence), is_asked: false, has_extra: false, ..*self };
     }
 
     /// Notes Discord's op 1.
@@ -117,8 +129,8 @@ impl Acknowledged {
     }
 
     /// Whether Discord's buffer is nearly full of events up to `last`, so that a heartbeat should not wait for its turn.
-    pub(super) const fn needs_heartbeat(&self, last: Sequence) -> bool {
-        !self.has_extra && last.0.saturating_sub(self.named.0) >= self.buffer.three_quarters()
+    pub(super) fn needs_heartbeat(&self, last: Sequence) -> bool {
+        !self.has_extra && last.0.saturating_sub(self.named.0) >= self.buffer().three_quarters()
     }
 
     /// Chooses the number for a heartbeat that leaves now. `last` is the last queued event, so a dropped one is never
@@ -131,7 +143,9 @@ impl Acknowledged {
     ) -> Heartbeat {
         self.has_extra = false;
         let is_asked = std::mem::take(&mut self.is_asked);
-        let limit = if is_asked { self.buffer.quarter() } else { self.buffer.three_quarters() };
+        let buffer = self.buffer();
+        let limit =
+            if is_asked { buffer.quarter().min(MANY_EVENTS) } else { buffer.three_quarters() };
         let kept_from = checkpoint.map_or(last, |it| it.min(last)).max(self.named);
         let is_stuck = last.0.saturating_sub(kept_from.0) >= limit;
         let passes = is_stuck && may_pass && !is_planted(PlantedFault::UnpassedCheckpoint);
@@ -181,6 +195,16 @@ mod tests {
         session.ask();
         assert_eq!(beat(&mut session, 94, 20), (20, false));
         assert_eq!(beat(&mut session, 95, 20), (20, false));
+        session.ask();
+        assert_eq!(beat(&mut session, 95, 20), (95, true));
+    }
+
+    #[test]
+    fn in_a_large_buffer_the_answer_to_op_1_passes_a_checkpoint_that_is_75_events_behind() {
+        let mut session = Acknowledged::new(Sequence(10), ReplayBuffer::LARGEST);
+
+        session.ask();
+        assert_eq!(beat(&mut session, 94, 20), (20, false));
         session.ask();
         assert_eq!(beat(&mut session, 95, 20), (95, true));
     }

@@ -28,7 +28,7 @@ use apolo_base::model::{
 };
 
 /// Long enough that no heartbeat interferes with a test.
-const HEARTBEAT_MS: u64 = 60_000;
+pub(super) const HEARTBEAT_MS: u64 = 60_000;
 
 /// The longest that a test waits for anything.
 const DEADLINE: Duration = Duration::from_secs(10);

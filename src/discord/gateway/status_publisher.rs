@@ -15,7 +15,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     losses::EventLoss,
     port::{ConnectionPhase, ConnectionStatus},
-    replay::CommittedShard,
+    replay::{CommittedShard, ReplayBuffer},
 };
 use apolo_base::model::{
     Checkpoint, Sequence, Session, SessionNumber, ShardStatus, Unpoisoned as _,
@@ -44,6 +44,7 @@ struct RareNews {
     alarm: Option<ConnectionAlarm>,
     committed: Option<CommittedShard>,
     named: Checkpoint,
+    buffer_limit: Option<ReplayBuffer>,
     /// The last event that Discord has left out of a replay.
     omitted: Checkpoint,
     /// When each kind of loss has last happened.
@@ -77,6 +78,11 @@ impl ReceivedSequence {
         self.rare().named
     }
 
+    /// The most events that Discord is believed to keep, whatever the number of guilds.
+    pub fn buffer_limit(&self) -> ReplayBuffer {
+        self.rare().buffer_limit.unwrap_or(ReplayBuffer::LARGEST)
+    }
+
     /// Whether Discord has left this event, or a later one of its session, out of a replay.
     pub fn has_omitted_from(&self, event: Checkpoint) -> bool {
         let omitted = self.rare().omitted;
@@ -94,6 +100,10 @@ impl ReceivedSequence {
 
     pub(super) fn set_named(&self, named: Checkpoint) {
         self.rare().named = named;
+    }
+
+    pub(super) fn set_buffer_limit(&self, limit: ReplayBuffer) {
+        self.rare().buffer_limit = Some(limit);
     }
 
     pub(super) fn set_omitted(&self, last: Checkpoint) {

@@ -136,6 +136,7 @@ impl Supervisor {
             self.core.publisher.failed_identifies(self.reconnect.failed_identifies());
             if let Some(reason) = next.lost {
                 self.report_refusal();
+                self.core.learn_from_loss();
                 self.core.lose_session(reason);
                 self.outbox.clear();
             }

@@ -92,6 +92,8 @@ pub(crate) struct Discord {
     outages: BTreeMap<usize, Outage>,
     refuses_second_socket: bool,
     pub(crate) buffers: BufferRules,
+    /// Whether it has ever sent op 1.
+    has_asked: bool,
     /// The events that a replay has left out.
     pub(crate) omitted: BTreeSet<u64>,
     expires_sessions: bool,
@@ -257,6 +259,7 @@ impl Discord {
             outages: BTreeMap::new(),
             refuses_second_socket: plan.refuses_second_socket,
             buffers: plan.buffers,
+            has_asked: false,
             omitted: BTreeSet::new(),
             expires_sessions: plan.trouble == Some(Trouble::NoQuorum),
             lost_sessions: 0,
@@ -518,7 +521,7 @@ impl Discord {
             set,
             began_after: self.events,
             dispatches,
-            buffer: Buffer::of(own.len()),
+            buffer: Buffer::of(own.len(), self.buffers),
             omitted_max: 0,
             connection: Some(id),
             heard_at: now(),

@@ -21,7 +21,13 @@ impl Discord {
         if let Some((_, shard)) = state.all_shards().find(|(_, it)| session_of(it) == Some(session))
         {
             let checkpoint = shard.checkpoint().sequence.0 as usize;
-            connection.named.check(number, checkpoint, self.sessions[session].buffer);
+            let may_have_learned = self.has_asked || self.sessions.iter().any(|it| it.has_ended);
+            connection.named.check(
+                number,
+                checkpoint,
+                self.sessions[session].buffer,
+                may_have_learned,
+            );
         }
     }
 
@@ -38,19 +44,29 @@ impl Discord {
         let (Session { buffer, dispatches, .. }, may_lose) =
             (&self.sessions[session], self.may_lose_a_session());
         let is_full = buffer.overflows(dispatches.len());
-        let Some(connection) = self.connections.get_mut(&id).filter(|_| is_full) else { return };
-        match self.buffers.when_full {
-            WhenFull::Asks if !connection.awaits_heartbeat => {
-                (connection.awaits_heartbeat, connection.named.is_asked) = (true, true);
-                self.send(id, DiscordFrame::Text(r#"{"op":1,"d":null}"#.to_owned()));
-            }
-            WhenFull::EndsSession if may_lose => {
-                self.lost_sessions += 1;
-                self.end(session);
-            }
-            _ => return,
+        let (asks, ends) = match self.buffers.when_full {
+            WhenFull::Evicts => (false, false),
+            WhenFull::Asks => (is_full, false),
+            WhenFull::EndsSession => (false, is_full),
+            WhenFull::AsksAndEnds => (buffer.is_nearly_full(dispatches.len()), is_full),
+        };
+        if ends && may_lose && self.connections.contains_key(&id) {
+            self.lost_sessions += 1;
+            self.end(session);
+            note(FULL_BUFFERS, session);
+        } else if asks && self.ask(id) {
+            note(FULL_BUFFERS, session);
         }
-        note(FULL_BUFFERS, session);
+    }
+
+    /// Sends op 1, unless one waits for its answer.
+    pub(crate) fn ask(&mut self, id: u64) -> bool {
+        let connection = self.connections.get_mut(&id).filter(|it| !it.awaits_heartbeat);
+        let Some(connection) = connection else { return false };
+        (connection.awaits_heartbeat, connection.named.is_asked) = (true, true);
+        self.has_asked = true;
+        self.send(id, DiscordFrame::Text(r#"{"op":1,"d":null}"#.to_owned()));
+        true
     }
 
     pub(super) fn resume(&mut self, id: u64, login: &Login) {

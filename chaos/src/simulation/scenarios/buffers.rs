@@ -14,7 +14,23 @@ impl Stage {
     }
 }
 
+impl Stage {
+    /// The nodes assume 3,500 events, and Discord keeps 400.
+    fn with_wrong_guess(&mut self, when_full: WhenFull) -> &mut Self {
+        (self.guilds_per_shard, self.buffers.size_max) = (47, Some(400));
+        self.buffers.when_full = when_full;
+        self
+    }
+}
+
 impl Run {
+    /// Sends op 1 on each connection.
+    fn ask_for_heartbeats(&self) {
+        let mut discord = self.world.discord.lock();
+        let connections: Vec<_> = discord.sessions.iter().filter_map(|it| it.connection).collect();
+        assert!(connections.into_iter().all(|it| discord.ask(it)));
+    }
+
     /// Writes messages in one guild at this interval, and causes no other events.
     fn chat(&mut self, count: usize, every_ms: u64) -> Vec<u64> {
         self.set_events_per_second(0.0);
@@ -88,6 +104,46 @@ scenarios!(
 
         run.loses_nothing(15);
         assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn a_machine_that_dies_just_after_op_1_costs_nothing(stage: &mut Stage) {
+        let (run, ..) = stage.with_wrong_guess(WhenFull::AsksAndEnds).hosts(3, "");
+        run.chat(200, 50);
+        run.ask_for_heartbeats();
+        run.chat(4, 50);
+
+        run.allow_repeats();
+        run.kill(run.owner_of(WRITTEN));
+        run.chat(100, 50);
+
+        run.loses_nothing(15);
+        assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn a_busy_bot_keeps_its_sessions_if_a_smaller_buffer_asks_for_heartbeats(stage: &mut Stage) {
+        let (run, ..) = stage.with_wrong_guess(WhenFull::AsksAndEnds).hosts(3, "");
+
+        for _ in 0..400 {
+            run.chat(1, 20);
+            (0..5).for_each(|_| _ = run.write(WRITTEN));
+        }
+
+        run.loses_nothing(15);
+        assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn a_smaller_buffer_that_gives_no_warning_costs_one_session(stage: &mut Stage) {
+        let run = stage.with_wrong_guess(WhenFull::EndsSession).nodes(1, "");
+        run.come_and_go();
+
+        run.chat(1_500, 125);
+
+        assert_eq!(
+            (run.identifies_spent(), logged("Discord has ended a session with many")),
+            (1, 1)
+        );
+        run.connect(0, [0, 1]);
+        run.loses_nothing(10);
     }
 
     fn the_messages_of_a_hung_process_are_counted_if_its_machine_dies(stage: &mut Stage) {

@@ -456,6 +456,7 @@ fn connection(
     let options = gateway::GatewayOptions::new(ShardId(0), ShardTotal::ONE, profile, url);
     Ok(gateway::GatewayOptions {
         hosts,
+        names_last_event: config.names_last_event,
         turns: Some(gateway::ReconnectTurns::default()),
         ..options
     })

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{super::script::ScriptedPeer, *};
+use super::{super::script::{HEARTBEAT_MS, ScriptedPeer}, *};
 use apolo_base::model::Checkpoint;
 
 /// A heartbeat interval that no test reaches, not even with the jitter of the first one.
@@ -23,11 +23,23 @@ async fn send(peer: &mut ScriptedPeer, sequences: impl IntoIterator<Item = u64>)
     }
 }
 
-/// The number in the answer to op 1. An earlier heartbeat would be taken for it, so a command marks the place.
-async fn asked(shard: &RunningSupervisor, peer: &mut ScriptedPeer) -> Option<u64> {
+/// An earlier heartbeat would be taken for the next one, so a command marks the place.
+async fn skip_earlier_heartbeats(shard: &RunningSupervisor, peer: &mut ScriptedPeer) {
     shard.handles.commands.try_send(r#"{"op":4,"d":{}}"#.into()).unwrap();
     peer.expect(4).await;
+}
+
+/// The number in the answer to op 1.
+async fn asked(shard: &RunningSupervisor, peer: &mut ScriptedPeer) -> Option<u64> {
+    skip_earlier_heartbeats(shard, peer).await;
     peer.payload(json!({ "op": 1, "d": null })).await;
+    peer.heartbeat().await
+}
+
+/// The number in the next regular heartbeat.
+async fn unasked(shard: &RunningSupervisor, peer: &mut ScriptedPeer) -> Option<u64> {
+    skip_earlier_heartbeats(shard, peer).await;
+    tokio::time::advance(Duration::from_millis(HEARTBEAT_MS)).await;
     peer.heartbeat().await
 }
 
@@ -55,6 +67,20 @@ async fn heartbeats_name_nothing_before_the_session_is_committed_and_then_its_ch
     commit(&shard, 1, 12);
 
     assert_eq!(asked(&shard, &mut peer).await, Some(12));
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_request_heartbeats_name_the_last_event() {
+    let gateway = ScriptedGateway::start().await;
+    let mut shard =
+        RunningSupervisor::start(GatewayOptions { names_last_event: true, ..gateway.options() });
+    commit(&shard, 1, 12);
+    let mut peer = gateway.ready("first").await;
+
+    send(&mut peer, 2..=20).await;
+
+    shard.sequences(20).await;
+    assert_eq!(asked(&shard, &mut peer).await, Some(20));
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +144,7 @@ async fn the_guilds_of_ready_give_the_size_of_the_buffer() {
     send(&mut peer, 2..=201).await;
 
     shard.sequences(201).await;
-    assert_eq!(asked(&shard, &mut peer).await, Some(1));
+    assert_eq!(unasked(&shard, &mut peer).await, Some(1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,7 +160,7 @@ async fn a_replay_without_ready_gives_the_size_of_the_buffer_by_its_guilds() {
     peer.dispatch(202, "RESUMED").await;
 
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
-    assert_eq!(asked(&shard, &mut peer).await, Some(1));
+    assert_eq!(unasked(&shard, &mut peer).await, Some(1));
 }
 
 #[tokio::test(start_paused = true)]

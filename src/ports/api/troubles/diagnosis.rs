@@ -48,33 +48,69 @@ pub enum Diagnosis<'a> {
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the sentences below say what each variant means")]
 pub enum NodeDiagnosis<'a> {
-    Lost { silent_for: Option<Duration> },
-    Silent { silent_for: Duration },
+    Lost {
+        silent_for: Option<Duration>,
+    },
+    Silent {
+        silent_for: Duration,
+    },
     DiskFull,
-    DiskStalled { waited: Duration },
-    DiskSlow { write_ms: u64 },
-    Starved { percent: u64 },
-    Paused { lasted: Duration },
+    DiskStalled {
+        waited: Duration,
+    },
+    DiskSlow {
+        write_ms: u64,
+    },
+    Starved {
+        percent: u64,
+    },
+    Paused {
+        lasted: Duration,
+    },
     NewSessions,
     Path(&'a PathProblem),
-    HistoryUnsaved { why: String },
+    HistoryUnsaved {
+        why: String,
+    },
     OpenPort,
-    WebhookFails { why: &'a str },
+    WebhookFails {
+        why: &'a str,
+    },
 
     BotIgnoresPings,
-    BotSilent { silent_for: Duration },
+    BotSilent {
+        silent_for: Duration,
+    },
     BotDisplaced,
     ClientSlow,
     UnheldWithheld,
     HeldWithheld,
     RestBypassed,
-    CopyFailed { why: &'a str, stops_update: bool },
-    Release { obstacle: String, has_failed: bool },
+    CopyFailed {
+        why: &'a str,
+        stops_update: bool,
+    },
+    Release {
+        obstacle: String,
+        has_failed: bool,
+    },
 
-    ShardsFail { why: &'a str },
-    ResumeRefused { shards: String },
-    EventsOmitted { shards: String },
-    PayloadSkipped { shards: String },
+    ShardsFail {
+        why: &'a str,
+    },
+    ResumeRefused {
+        shards: String,
+    },
+    EventsOmitted {
+        shards: String,
+    },
+    /// Discord has ended live sessions with many unacknowledged events.
+    SmallBuffer {
+        shards: String,
+    },
+    PayloadSkipped {
+        shards: String,
+    },
 }
 
 type Description = (TroubleKind, HealthStatus, String);
@@ -411,6 +447,13 @@ impl NodeDiagnosis<'_> {
                      stale: a restart of the bot renews it"
                 );
                 (Kind::EventsOmitted, Degraded, text)
+            }
+            Self::SmallBuffer { shards } => {
+                let text = format!(
+                    "Discord ended the session of {shards} on {node} with many unacknowledged events, so events may be \
+                     lost, and heartbeats now come sooner: if it happens again, set `--heartbeats last`"
+                );
+                (Kind::SmallBuffer, Healthy, text)
             }
             Self::PayloadSkipped { shards } => {
                 let text = format!(

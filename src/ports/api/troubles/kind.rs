@@ -52,6 +52,7 @@ pub enum TroubleKind {
     DiskSlow,
     Draining,
     EventsOmitted,
+    SmallBuffer,
     FewNodes,
     FewVoters,
     Flapping,
@@ -198,8 +199,8 @@ impl TroubleKind {
             | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters | Flapping | Format
             | GuildsSuspended | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log
             | NewRelease | NewSessions | Note | OpenPort | Paused | PayloadSkipped | RestAlone
-            | RestBanned | RestInvalid | ResumeRefused | SameName | Starved | Store
-            | WebhookFails | Unknown => plain,
+            | RestBanned | RestInvalid | ResumeRefused | SameName | SmallBuffer | Starved
+            | Store | WebhookFails | Unknown => plain,
         }
     }
 

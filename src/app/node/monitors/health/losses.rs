@@ -41,6 +41,7 @@ impl RecentLoss {
             EventLoss::RefusedResume => NodeDiagnosis::ResumeRefused { shards },
             EventLoss::Omitted => NodeDiagnosis::EventsOmitted { shards },
             EventLoss::Skipped => NodeDiagnosis::PayloadSkipped { shards },
+            EventLoss::SmallBuffer => NodeDiagnosis::SmallBuffer { shards },
             EventLoss::Other => return None,
         };
         Some(diagnosis.trouble(node))
