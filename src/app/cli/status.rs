@@ -421,7 +421,12 @@ mod tests {
 
         let [piped, verbose] = [false, true].map(|it| describe(&view, it, UnixMillis(0)));
 
-        assert!(summarise(&view, 24).starts_with("critical: no quorum\\nat\n  all here\n\n2 of 2"));
+        let summary = summarise(&view, 24);
+        assert!(
+            summary.starts_with("critical: no quorum\\nat\n  all here\n  If they are"),
+            "{summary}"
+        );
+        assert!(summary.contains("--help`.\n\n2 of 2"), "{summary}");
         assert_eq!([piped, verbose].map(|it| it.matches("warning: ").count()), [1, 2]);
     }
 

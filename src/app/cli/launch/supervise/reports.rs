@@ -197,7 +197,8 @@ mod tests {
     fn only_a_data_file_counts_as_replaced_and_only_for_its_own_process() {
         let running = RunningReports::default();
         let first = with(&running, &[]);
-        fs::write(first.path().join("replaces"), "/bot/dist/a.json\n/bot/coins.json\n").unwrap();
+        fs::write(first.path().join("replaces"), "/bot/node_modules/a.json\n/bot/coins.json\n")
+            .unwrap();
         assert_eq!(first.read().replaced_file.as_deref(), Some("/bot/coins.json"));
 
         drop(first);
