@@ -264,7 +264,7 @@ impl DirectoryState {
             let mut addresses = self.candidates.resolve().await.addresses;
             addresses.extend(self.book().all());
             addresses.retain(|address| !found.contains(address));
-            for (address, reply) in ask_all(&self.transport, addresses, &question).await {
+            for (address, reply) in ask_all(&self.transport, addresses, &question.encode()).await {
                 match reply {
                     QuestionOutcome::Answer(node, answer) => {
                         self.learn(&answer, Some(node));

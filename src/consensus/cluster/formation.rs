@@ -23,7 +23,7 @@ use apolo_base::model::{ClusterId, NodeId};
 use super::{
     AskingNode, FormationStanding, HeardPeer, PeerAnswer, PeerQuestion, PeersView, PromiseVerdict,
     consider,
-    decide::{Decision, decide, sees},
+    decide::{Decision, answered_at, decide, own_addresses, sees},
 };
 use apolo_base::model::Unpoisoned as _;
 
@@ -71,6 +71,8 @@ struct FormationState {
 struct SeenCaller {
     name: String,
     address: SocketAddr,
+    /// Where this node has answered it.
+    own_addresses: BTreeSet<SocketAddr>,
     at: Instant,
 }
 
@@ -116,11 +118,17 @@ impl FormationServer {
         self.state().callers.values().map(|called| called.address).collect()
     }
 
-    /// The question that this node asks others.
-    pub(super) fn question(&self, boot: apolo_base::model::BootEpoch) -> PeerQuestion {
-        let sees = self.viewed(&self.state(), |_, view| sees(view));
+    /// The addresses at which other nodes have lately found this one.
+    pub(super) fn own_addresses(&self) -> BTreeSet<SocketAddr> {
+        self.state().callers.values().flat_map(|called| &called.own_addresses).copied().collect()
+    }
+
+    /// The encoded question that this node asks others.
+    pub(super) fn question(&self, boot: apolo_base::model::BootEpoch) -> Vec<u8> {
+        let (sees, answered) =
+            self.viewed(&self.state(), |_, view| (sees(view), answered_at(view.heard)));
         let from = AskingNode { node: self.me, name: self.name.clone(), boot };
-        PeerQuestion::WhoAreYou { from, sees }
+        PeerQuestion::WhoAreYou { from, sees }.encode_with(&answered)
     }
 
     /// Records the result of a search, and decides what to do next.
@@ -209,7 +217,8 @@ impl FormationServer {
     ) -> Result<(PeerAnswer, Option<Promise>), StreamRefused> {
         match PeerQuestion::decode(request) {
             Ok(PeerQuestion::WhoAreYou { from, .. }) if from.node == peer.node => {
-                Ok((self.introduce(peer, from), None))
+                let own = own_addresses(self.me, &PeerQuestion::answered_in(request));
+                Ok((self.introduce(peer, from, own), None))
             }
             Ok(PeerQuestion::Promise(promise)) if promise.founder == peer.node => {
                 Ok(self.keep(peer, promise).await)
@@ -222,10 +231,20 @@ impl FormationServer {
         }
     }
 
-    fn introduce(&self, peer: &Peer, from: AskingNode) -> PeerAnswer {
+    fn introduce(
+        &self,
+        peer: &Peer,
+        from: AskingNode,
+        own_addresses: BTreeSet<SocketAddr>,
+    ) -> PeerAnswer {
         let mut state = self.state();
         if state.callers.len() < CALLERS_MAX || state.callers.contains_key(&from.node) {
-            let called = SeenCaller { name: from.name, address: peer.address, at: Instant::now() };
+            let called = SeenCaller {
+                name: from.name,
+                address: peer.address,
+                own_addresses,
+                at: Instant::now(),
+            };
             state.callers.insert(from.node, called);
         }
         let (node, name) = (self.me, self.name.clone());

@@ -48,13 +48,12 @@ pub(super) enum QuestionOutcome {
 pub(super) async fn ask_all(
     transport: &Transport,
     addresses: BTreeSet<SocketAddr>,
-    question: &PeerQuestion,
+    question: &[u8],
 ) -> BTreeMap<SocketAddr, QuestionOutcome> {
-    let question = question.encode();
     let mut asked = Vec::with_capacity(addresses.len());
     for address in addresses {
         asked.push(
-            ask(transport, address, &question, ANSWER_WITHIN)
+            ask(transport, address, question, ANSWER_WITHIN)
                 .map(move |reply| (address, reply))
                 .boxed(),
         );
@@ -73,7 +72,7 @@ pub async fn members(
     let question = PeerQuestion::WhoAreYou { from, sees: BTreeSet::from([own.node]) };
     let addresses = candidates.resolve().await.addresses;
     let mut found = Vec::new();
-    for (address, reply) in ask_all(transport, addresses, &question).await {
+    for (address, reply) in ask_all(transport, addresses, &question.encode()).await {
         if let QuestionOutcome::Answer(node, PeerAnswer::Member { cluster, peers, .. }) = reply
             && cluster == own.cluster
         {

@@ -11,7 +11,7 @@
 //!
 //! A node forms a cluster only if all of this is true:
 //!
-//! - Every address that it was given has answered.
+//! - Every address that it was given has answered, or another node reports that this node has answered there.
 //! - The nodes that answered and itself are exactly the N nodes of `--expect N`.
 //! - All of them say that they are empty, expect N nodes, and see exactly these nodes.
 //! - Each has a name of its own, and this node's name is the lowest.

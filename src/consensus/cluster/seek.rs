@@ -185,8 +185,10 @@ impl Seeker {
         let replies = ask_all(&self.seek.transport, addresses, &question).await;
         let mut look =
             PeerSurvey { unresolved: resolution.failures.clone(), ..PeerSurvey::default() };
+        let own = self.formation.own_addresses();
         for (address, reply) in replies {
             let heard = match reply {
+                QuestionOutcome::Silent if own.contains(&address) => HeardPeer::Myself,
                 QuestionOutcome::Silent => continue,
                 QuestionOutcome::Myself => HeardPeer::Myself,
                 QuestionOutcome::Answer(_, answer) => HeardPeer::Answer(answer),

@@ -2,7 +2,10 @@
 //! [`Protocol::Join`](crate::transport::Protocol::Join), with one frame in each direction, encoded by apolo's
 //! [`codec`]. New variants are added at the end of both enums, and new fields at the end of each variant.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
@@ -49,6 +52,10 @@ pub enum PeerQuestion {
     /// The founder asks the node to promise that it forms this cluster.
     Promise(Promise),
 }
+
+/// The node that has answered at each address in the last search of the node that asks. It follows a
+/// [`PeerQuestion::WhoAreYou`], where older nodes ignore it.
+pub(super) type AnsweredAt = BTreeMap<SocketAddr, NodeId>;
 
 /// A member and its address.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -168,6 +175,16 @@ impl PeerQuestion {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
+    }
+
+    /// Encodes the question, and what its sender has found.
+    pub(super) fn encode_with(&self, answered: &AnsweredAt) -> Vec<u8> {
+        encode(&(self, answered))
+    }
+
+    /// What follows the question in these bytes. It is empty if an older node asks.
+    pub(super) fn answered_in(bytes: &[u8]) -> AnsweredAt {
+        decode::<(Self, AnsweredAt)>(bytes).map(|(_, answered)| answered).unwrap_or_default()
     }
 
     /// Decodes a question.

@@ -60,6 +60,30 @@ async fn a_bad_network_delays_a_cluster_and_makes_no_second_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_that_can_not_reach_their_own_addresses_form_a_cluster() {
+    let pods = pods(3, 3);
+    (1..=3).for_each(|nth| pods[0].network.block(at(nth), at(nth)));
+
+    let nodes: Vec<_> = pods.iter().map(Pod::start).collect();
+
+    all_form(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn such_nodes_still_wait_for_another_silent_address() {
+    let pods = pods(4, 3);
+    (1..=3).for_each(|nth| pods[0].network.block(at(nth), at(nth)));
+    let nodes: Vec<_> = pods[..3].iter().map(Pod::start).collect();
+
+    a_minute().await;
+
+    for node in &nodes {
+        let waiting = node.waiting.borrow().as_ref().map(ToString::to_string).unwrap_or_default();
+        assert!(waiting.contains("no answer from 10.0.0.4:7400."), "{waiting}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_of_three_never_form_and_name_the_third() {
     let pods = pods(3, 3);
     let nodes = [pods[0].start(), pods[1].start()];

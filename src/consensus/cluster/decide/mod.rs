@@ -9,7 +9,7 @@ use std::{
 use crate::store::{DirectoryIdentity, Promise, Recovered};
 use apolo_base::model::{ClusterId, NodeId};
 
-use super::{PeerAnswer, Waiting};
+use super::{PeerAnswer, Waiting, wire::AnsweredAt};
 
 /// The state of a node that is not a member yet.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -118,6 +118,21 @@ impl PeersView<'_> {
         known.extend(self.answering());
         known
     }
+}
+
+/// The nodes that have answered this one, as it reports them to others.
+pub(super) fn answered_at(heard: &BTreeMap<SocketAddr, HeardPeer>) -> AnsweredAt {
+    let node_of = |heard: &HeardPeer| match heard {
+        HeardPeer::Answer(answer) => answer.who().map(|(node, _)| node),
+        HeardPeer::Myself | HeardPeer::Unclear(_) => None,
+    };
+    heard.iter().filter_map(|(address, heard)| Some((*address, node_of(heard)?))).collect()
+}
+
+/// The addresses at which, by another node's report, this node has answered. Many routers do not send a machine's packets
+/// for its own public address back, so these may be silent. Any other silent address may be a member that is off.
+pub(super) fn own_addresses(me: NodeId, report: &AnsweredAt) -> BTreeSet<SocketAddr> {
+    report.iter().filter(|(_, node)| **node == me).map(|(address, _)| *address).collect()
 }
 
 /// All nodes that are seen: this one, those that answer, and those that have asked this one.

@@ -16,6 +16,8 @@ struct Node {
     known: BTreeMap<SocketAddr, HeardPeer>,
     silent: BTreeSet<SocketAddr>,
     callers: BTreeMap<NodeId, String>,
+    /// Where others have found it.
+    own_addresses: BTreeSet<SocketAddr>,
     looked: bool,
     kept: BTreeSet<NodeId>,
 }
@@ -26,6 +28,8 @@ struct World {
     nodes: BTreeMap<u64, Node>,
     formed: Vec<Promise>,
     minted: u128,
+    /// Whether no packet reaches its sender's own address, and nodes that do not exist are off instead of unlisted.
+    is_behind_routers: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +90,7 @@ impl World {
                     node.known.clear();
                     node.silent.clear();
                     node.callers.clear();
+                    node.own_addresses.clear();
                     node.kept.clear();
                     node.looked = false;
                 }
@@ -96,13 +101,19 @@ impl World {
 
     fn look(&mut self, node: u64, deaf: u8, mute: u8) {
         let (mut known, mut silent) = (BTreeMap::new(), BTreeSet::new());
+        let report = answered_at(&self.nodes[&node].known);
         for other in self.nodes[&node].lists.clone() {
             let bit = 1 << (other % 8);
             if other == node || !self.nodes.contains_key(&other) {
+                if self.is_behind_routers && !self.nodes[&node].own_addresses.contains(&at(other)) {
+                    silent.insert(at(other));
+                }
                 continue;
             }
             if deaf & bit == 0 {
+                let own = own_addresses(NodeId(other), &report);
                 let other = self.nodes.get_mut(&other).unwrap();
+                other.own_addresses.extend(own);
                 other.callers.insert(NodeId(node), format!("n{node}"));
             }
             if (deaf | mute) & bit == 0 {
@@ -173,7 +184,19 @@ fn world(expect: usize, lists: &[BTreeSet<u64>]) -> World {
         let (standing, looked) = (FormationStanding::Empty, false);
         let (known, silent) = (BTreeMap::new(), BTreeSet::new());
         let (callers, kept) = (BTreeMap::new(), BTreeSet::new());
-        (node, Node { lists, standing, known, silent, callers, looked, kept })
+        (
+            node,
+            Node {
+                lists,
+                standing,
+                known,
+                silent,
+                callers,
+                own_addresses: BTreeSet::new(),
+                looked,
+                kept,
+            },
+        )
     });
     World { expect, nodes: nodes.collect(), ..World::default() }
 }
@@ -205,19 +228,36 @@ proptest! {
     }
 
     #[test]
+    fn behind_routers_a_member_that_is_off_is_never_taken_for_an_own_address(
+        lists_itself in any::<bool>(),
+        steps in prop::collection::vec(step(), 0..200),
+    ) {
+        // Without their own addresses, the nodes have exactly one silent address each, as with them and without node 4.
+        let list = |node| (1..=4).filter(|it| lists_itself || *it != node).collect();
+        let mut world = world(3, &[1, 2, 3].map(list));
+        world.is_behind_routers = true;
+
+        steps.into_iter().for_each(|step| world.step(step));
+
+        prop_assert_eq!(world.minted, 0);
+    }
+
+    #[test]
     fn where_all_name_all_exactly_the_expected_form_one(
         count in 1..6_u64,
+        is_behind_routers in any::<bool>(),
         expect in 1..6_usize,
         steps in prop::collection::vec(step(), 0..150),
     ) {
         let lists = vec![(1..=count).collect(); usize::try_from(count).unwrap()];
         let mut world = world(expect, &lists);
+        world.is_behind_routers = is_behind_routers && count > 1;
         steps.into_iter().for_each(|step| world.step(step));
         let fits = usize::try_from(count) == Ok(expect);
         prop_assert!(world.formed.len() <= usize::from(fits));
 
         // Once all nodes can reach each other again, they form the cluster.
-        for _ in 0..4 {
+        for _ in 0..6 {
             (1..=count).for_each(|node| world.step(Step::Look { node, deaf: 0, mute: 0 }));
             for (founder, member) in (1..=count).flat_map(|f| (1..=count).map(move |m| (f, m))) {
                 world.step(Step::Ask { founder, member });
