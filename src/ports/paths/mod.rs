@@ -128,6 +128,19 @@ impl Paths {
         reports
     }
 
+    /// Whether Discord has answered this node since its start, or another node lately. Probes it if not.
+    pub(crate) fn has_heard_discord(&self) -> bool {
+        let confirms = |it: &PathReport| [it.gateway, it.api].contains(&Reach::Confirmed);
+        let has_heard = self.gateway.was_heard()
+            || self.api.was_heard()
+            || self.reports().values().any(confirms);
+        if !has_heard {
+            self.api.doubt();
+            self.gateway.doubt();
+        }
+        has_heard
+    }
+
     /// The details of the current reports, including this node's, with their ages of now.
     pub fn gateway_details(&self) -> BTreeMap<NodeId, GatewayDetail> {
         let own = (self.transport.identity().node, self.gateway.detail());

@@ -80,6 +80,8 @@ struct Evidence {
     missed: u32,
     /// The last answer or traffic. It is forgotten when the host is lost.
     heard: Option<Instant>,
+    /// Whether anything has come from the host since the node's start.
+    was_heard: bool,
     /// When the host was last found again.
     returned: Option<Instant>,
     /// Whether the host is lost for all nodes.
@@ -153,13 +155,17 @@ impl Evidence {
         if std::mem::take(&mut self.missed) >= MISSED_MAX {
             self.returned = Some(now);
         }
-        self.heard = Some(now);
+        (self.heard, self.was_heard) = (Some(now), true);
     }
 }
 
 impl DiscordPath {
     pub fn reach(&self) -> Reach {
         self.evidence.borrow().reach(Instant::now())
+    }
+
+    pub(super) fn was_heard(&self) -> bool {
+        self.evidence.borrow().was_heard
     }
 
     pub(super) fn detail(&self) -> GatewayDetail {
@@ -188,7 +194,7 @@ impl DiscordPath {
 
     /// Notes that something has come from the host.
     pub fn note_traffic(&self) {
-        self.evidence.send_modify(|it| it.heard = Some(Instant::now()));
+        self.evidence.send_modify(|it| (it.heard, it.was_heard) = (Some(Instant::now()), true));
     }
 
     /// Notes that no shard is connected. Earlier traffic then no longer outweighs the probes.

@@ -57,8 +57,13 @@ impl GatewayPort {
         self.relay.state().cluster_config().map_or(u64::MAX, |config| config.intents)
     }
 
-    /// Whether all shards of a process know their guilds, and it need not wait for its intents.
+    /// Whether a new process may get READY. Alone, its login waits for the network, and its ready listeners rely on that.
     pub(super) fn may_begin(&self, process: &BotProcess) -> Result<bool, Refusal> {
+        Ok(self.can_serve(process)? && self.relay.paths().has_heard_discord())
+    }
+
+    /// Whether all shards of a process know their guilds, and it need not wait for its intents.
+    fn can_serve(&self, process: &BotProcess) -> Result<bool, Refusal> {
         let state = self.relay.state();
         let is_known = |shard| state.guild_counts().contains_key(&shard);
         let live =

@@ -142,6 +142,10 @@ impl Relay {
         &self.0.owner.backlogs
     }
 
+    pub(crate) fn paths(&self) -> &Paths {
+        &self.0.paths
+    }
+
     /// Runs a task until it ends, or until the relay is stopped.
     pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) {
         tokio::spawn(self.0.stop.clone().run_until_cancelled_owned(task));

@@ -42,6 +42,24 @@ fn only_holders(run: &mut Run, folder: &Path) -> Vec<usize> {
 }
 
 scenarios!(
+    fn a_bot_that_is_up_before_its_router_gets_no_ready_until_discord_answers(stage: &mut Stage) {
+        let (run, ..) = stage.hosts(1, "--hang-timeout 10s");
+        run.set_events_per_second(0.0);
+        run.stop(&[0]);
+        let next = run.world.processes.lock().len();
+
+        run.suffer([Effect::NoDiscord(0, Outage::Dropped)]);
+        run.pass(seconds(45));
+
+        let bot = run.world.processes.lock()[next];
+        assert!(bot.is_alive() && bot.count("READY") == 0);
+        run.suffer([]);
+        run.within(15, "it is ready", |_| bot.count("READY") == 1);
+        run.is_whole();
+        run.loses_nothing(10);
+        assert_eq!(run.world.processes.lock().len(), next + 1);
+    }
+
     fn a_node_that_restarts_during_a_stop_first_deploy_drops_nothing(stage: &mut Stage) {
         (stage.habits.start, stage.habits.cleanup) = (seconds(12), seconds(1));
         let (run, _, at) = stage.hosts(3, "--repeats off --deploy stop-first");
