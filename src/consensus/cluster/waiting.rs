@@ -148,6 +148,11 @@ pub enum Waiting {
         /// The addresses that were asked, with their reasons.
         reasons: BTreeMap<String, String>,
     },
+    /// This node's certificate has expired, and no member has renewed it yet.
+    Expired {
+        /// The addresses that were asked, with their reasons.
+        reasons: BTreeMap<String, String>,
+    },
     /// This node has formed a cluster, but its data directory is from before that.
     Forgotten {
         /// The cluster.
@@ -305,6 +310,15 @@ impl Display for Waiting {
             Self::Invited { reasons } => {
                 let reasons = reasons.iter().map(|(address, says)| format!("{address} ({says})"));
                 write!(f, "the join token has not been accepted yet by {}", list(reasons))
+            }
+            Self::Expired { reasons } => {
+                let reasons = reasons.iter().map(|(address, says)| format!("{address} ({says})"));
+                write!(
+                    f,
+                    "by this machine's clock, this node's certificate has expired, and it has not been renewed by {}. \
+                     Start the node that has the CA's key, or copy its CA here and set --ca-dir",
+                    Some(list(reasons)).filter(|it| !it.is_empty()).as_deref().unwrap_or("any peer")
+                )
             }
             Self::Forgotten { cluster } => write!(
                 f,

@@ -1,4 +1,4 @@
-//! Admits nodes that have a join token.
+//! Admits nodes that have a join token, and renews certificates that have expired.
 
 use std::{
     fmt,
@@ -14,13 +14,14 @@ use tokio::time::{Instant, timeout};
 use super::{
     Signer,
     attempts::Attempts,
-    wire::{self, JoinRequest, JoinResponse, SignedCertificate},
+    wire::{self, ExpiredRequest, JoinRequest, JoinResponse, SignedCertificate},
 };
 use crate::raft::RaftHandle;
 use crate::state::{Command, Invitation, Outcome, TokenUse};
 use crate::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, JoinHandler, JoinSecret, Transport,
 };
+use apolo_base::codec::CodecError;
 use apolo_base::log::{debug, info, warn};
 use apolo_base::model::{TokenId, UnixMillis, Unpoisoned as _};
 
@@ -46,6 +47,7 @@ pub struct Admission {
     transport: Transport,
     signer: Signer,
     attempts: Arc<Mutex<Attempts>>,
+    accepts_tokens: bool,
 }
 
 impl fmt::Debug for Admission {
@@ -64,8 +66,15 @@ impl JoinHandler for Admission {
                 return wire::encode(&JoinResponse::Later { reason: TOO_MANY.to_owned() }).into();
             }
             let welcome = this.welcome(source, &request).await;
-            if let JoinResponse::Refused { reason } | JoinResponse::Later { reason } = &welcome {
-                warn!(%source, %reason, "a node was not admitted");
+            match &welcome {
+                // The node asks each second, and the log already says why this member waits.
+                JoinResponse::Later { reason } if !this.accepts_tokens => {
+                    debug!(%source, %reason, "a node was not admitted yet");
+                }
+                JoinResponse::Refused { reason } | JoinResponse::Later { reason } => {
+                    warn!(%source, %reason, "a node was not admitted");
+                }
+                JoinResponse::In { .. } | JoinResponse::NoKey { .. } => {}
             }
             wire::encode(&welcome).into()
         }
@@ -77,7 +86,14 @@ impl Admission {
     /// Creates it with the `signer` that issues the certificates.
     #[must_use]
     pub fn new(raft: RaftHandle, transport: Transport, signer: Signer) -> Self {
-        Self { raft, transport, signer, attempts: Arc::default() }
+        Self { raft, transport, signer, attempts: Arc::default(), accepts_tokens: true }
+    }
+
+    /// Lets tokens wait, because this member's state may still lack them.
+    #[must_use]
+    pub const fn without_tokens(mut self) -> Self {
+        self.accepts_tokens = false;
+        self
     }
 
     async fn welcome(&self, source: IpAddr, request: &[u8]) -> JoinResponse {
@@ -86,6 +102,12 @@ impl Admission {
             Ok(None) => return JoinResponse::NoKey { members: self.addresses() },
             Err(error) => return JoinResponse::Later { reason: error.to_string() },
         };
+        if let Some(expired) = ExpiredRequest::decode(request) {
+            return self.renew(source, &authority, expired);
+        }
+        if !self.accepts_tokens {
+            return JoinResponse::Later { reason: "it waits for a quorum".to_owned() };
+        }
         let join_request = match wire::decode::<JoinRequest>(request) {
             Ok(join_request) => join_request,
             Err(error) => {
@@ -98,6 +120,51 @@ impl Admission {
             return JoinResponse::Refused { reason: WRONG.to_owned() };
         }
         self.admit(source, &authority, join_request).await
+    }
+
+    /// Asks no other node, so it works without a quorum.
+    fn renew(
+        &self,
+        source: IpAddr,
+        authority: &CertificateAuthority,
+        expired: Result<ExpiredRequest, CodecError>,
+    ) -> JoinResponse {
+        let proven = expired.map_err(|error| error.to_string()).and_then(|it| {
+            let identity = authority.check_expired(&it.certificate, &it.request, UnixMillis::now());
+            Ok((identity.map_err(|refusal| refusal.to_string())?, it.request))
+        });
+        let (identity, request) = match proven {
+            Ok(proven) => proven,
+            Err(reason) => {
+                self.attempts(|attempts| attempts.note(source, Instant::now()));
+                return JoinResponse::Refused { reason };
+            }
+        };
+        let node = identity.node;
+        if identity != CertificateIdentity::server(self.transport.identity().cluster, node) {
+            return JoinResponse::Refused {
+                reason: "it is no certificate of this cluster".to_owned(),
+            };
+        }
+        if self.raft.states().borrow().is_gone(node) {
+            return JoinResponse::Refused { reason: "its node was removed".to_owned() };
+        }
+        // Both can change: this member's log may be behind, and a dead node's connection ends.
+        if !self.raft.members().borrow().contains(node) {
+            return JoinResponse::Later {
+                reason: "it does not know this node as a member".to_owned(),
+            };
+        }
+        if self.transport.connected().iter().any(|peer| peer.node == node) {
+            return JoinResponse::Later { reason: "a node with this id is connected".to_owned() };
+        }
+        match self.signer.sign(authority, &request, &identity) {
+            Ok(signed) => {
+                info!(%node, %source, "renewed a member's expired certificate");
+                JoinResponse::In { signed, members: Vec::new() }
+            }
+            Err(error) => JoinResponse::Refused { reason: error.to_string() },
+        }
     }
 
     /// Whether the cluster has this token, and the secret is correct.

@@ -22,16 +22,16 @@ use apolo_base::log::{debug, info};
 use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
 /// How long a member may take for the handshake, in which it proves its identity.
-const MEET_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const MEET_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long a member may take to answer. It has to commit that the token was used.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
 /// The pause between two attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// How many reported member addresses are remembered.
-const LEARNT_MAX: usize = 256;
+pub(super) const LEARNT_MAX: usize = 256;
 
 /// The options for joining with a token.
 #[derive(Debug)]
@@ -227,17 +227,9 @@ impl Enrolling {
         authority: &CertificateDer<'static>,
     ) -> Result<StoredCertificate, EnrolError> {
         let trusted = std::slice::from_ref(authority);
-        let (authorities, _) = signed.authorities.check(trusted, UnixMillis::now())?;
-        let pending = self.pending.take().ok_or(AuthorityError::LeafMismatch)?;
-        let chain = signed.chain.into_iter().map(CertificateDer::from).collect();
-        let kept = StoredCertificate::new(pending.request.accept(chain), authorities)?;
-        if *kept.identity() != pending.identity {
-            let (found, own) = (*kept.identity(), pending.identity);
-            return Err(AuthorityError::LeafForeign { found, own }.into());
-        }
-        // This checks that the key matches the certificate.
-        kept.credentials()?;
-        Ok(kept)
+        let PendingKey { identity, request } =
+            self.pending.take().ok_or(AuthorityError::LeafMismatch)?;
+        Ok(signed.into_stored(request, &identity, trusted, UnixMillis::now())?)
     }
 
     /// Tells the operator what the node is waiting for, once for each new reason.

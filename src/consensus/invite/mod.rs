@@ -15,6 +15,7 @@
 //!  Enrol ──join endpoint──▶ Admission ─▶ UseToken in the log ─▶ certificate, trusted CAs ─▶ StoredCertificate
 //!  CertificateRenewer ──▶ Signer (a member with the CA's key): a new certificate after 2/3 of the old one's lifetime,
 //!                         and the trusted CAs whenever they change
+//!  ExpiredRenewal ──join endpoint──▶ Admission: a new certificate for the key of one that has expired, without a quorum
 //! ```
 //!
 //! When the CA is replaced, `ca.crt` drops the old one only after its last certificate has expired. Nodes with the CA's
@@ -23,6 +24,7 @@
 mod admission;
 mod attempts;
 mod enrol;
+mod expired;
 mod renewing;
 mod signer;
 mod wire;
@@ -32,5 +34,6 @@ pub use wire::fuzz;
 
 pub use admission::Admission;
 pub use enrol::{Enrol, EnrolError, Enrolled};
+pub use expired::ExpiredRenewal;
 pub use renewing::CertificateRenewer;
 pub use signer::Signer;

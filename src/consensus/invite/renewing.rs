@@ -6,7 +6,11 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
+use super::{
+    expired::{ExpiredRenewal, NotRenewed},
+    wire::{self, RenewalReply, RenewalRequest, SignedCertificate},
+};
+use crate::cluster::{Candidates, Waiting};
 use crate::transport::{
     AuthorityError, Credentials, Protocol, SigningRequest, StoredCertificate, Transport,
     TrustBundle,
@@ -37,6 +41,8 @@ pub struct CertificateRenewer {
     pub directory: PathBuf,
     /// How often to ask a member.
     pub check_every: Duration,
+    /// Where to ask once the certificate has expired, because no peer is connected then.
+    pub candidates: Option<Candidates>,
 }
 
 impl CertificateRenewer {
@@ -48,7 +54,7 @@ impl CertificateRenewer {
         kept: StoredCertificate,
         directory: PathBuf,
     ) -> Self {
-        Self { transport, credentials, kept, directory, check_every: CHECK_EVERY }
+        Self { transport, credentials, kept, directory, check_every: CHECK_EVERY, candidates: None }
     }
 
     /// Renews the certificate when [it is due](Credentials::is_due), and when another CA has begun to sign. Trusts new
@@ -76,6 +82,14 @@ impl CertificateRenewer {
     }
 
     async fn round(&mut self, asked_last: &mut Option<NodeId>) -> Result<(), String> {
+        let has_expired = self.credentials.validity().1 <= UnixMillis::now();
+        if let Some(candidates) = self.candidates.as_ref().filter(|_| has_expired) {
+            return match (ExpiredRenewal { expired: &self.kept, candidates }).ask_all().await {
+                Ok(renewed) => self.install(renewed).await.map_err(|error| error.to_string()),
+                Err(NotRenewed::Refused(reason)) => Err(reason),
+                Err(NotRenewed::NotYet(reasons)) => Err(Waiting::Expired { reasons }.to_string()),
+            };
+        }
         let mut peers: Vec<_> =
             self.transport.connected().into_iter().map(|peer| peer.node).collect();
         peers.sort_by_key(|peer| Some(*peer) != *asked_last);
@@ -159,17 +173,12 @@ impl CertificateRenewer {
         request: SigningRequest,
         signed: SignedCertificate,
     ) -> Result<(), AuthorityError> {
-        let now = UnixMillis::now();
-        let (authorities, _) = signed.authorities.check(self.kept.authorities(), now)?;
-        let chain = signed.chain.into_iter().map(CertificateDer::from).collect();
-        let kept = StoredCertificate::new(request.accept(chain), authorities)?;
-        if kept.identity() != self.credentials.identity() {
-            let (found, own) = (*kept.identity(), *self.credentials.identity());
-            return Err(AuthorityError::LeafForeign { found, own });
-        }
-        // Check that the key matches the certificate, and then store both before they are used. After a restart, peers
-        // then see the same certificate.
-        kept.credentials()?;
+        let (own, trusted) = (self.credentials.identity(), self.kept.authorities());
+        self.install(signed.into_stored(request, own, trusted, UnixMillis::now())?).await
+    }
+
+    /// Stores the certificate before it is used. After a restart, peers then see the same one.
+    async fn install(&mut self, kept: StoredCertificate) -> Result<(), AuthorityError> {
         let kept = self.save(kept).await?;
         kept.install(&self.credentials)?;
         metrics::counter!("apolo_transport_renewals_total").increment(1);

@@ -3,12 +3,15 @@
 
 use std::net::SocketAddr;
 
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::transport::TrustBundle;
+use crate::transport::{
+    AuthorityError, CertificateIdentity, SigningRequest, StoredCertificate, TrustBundle,
+};
 use apolo_base::{
     codec::{self, CodecError},
-    model::{NodeId, TokenId},
+    model::{NodeId, TokenId, UnixMillis},
 };
 
 /// The version of these messages.
@@ -25,11 +28,54 @@ pub(super) struct JoinRequest {
     pub(super) request: Vec<u8>,
 }
 
+/// A request to renew an expired certificate. Its answer is a [`JoinResponse`] too.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct ExpiredRequest {
+    /// In DER format.
+    pub(super) certificate: Vec<u8>,
+    /// The signing request, made with that certificate's key.
+    pub(super) request: Vec<u8>,
+}
+
+impl ExpiredRequest {
+    /// Its version tells it from a [`JoinRequest`], and makes older members ask for an update.
+    const VERSION: u8 = 2;
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        codec::encode(Self::VERSION, self)
+    }
+
+    /// `None` if the bytes are another request.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Result<Self, CodecError>> {
+        bytes.strip_prefix(&[Self::VERSION]).map(codec::read)
+    }
+}
+
 /// A certificate, and the CAs that its holder should trust.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct SignedCertificate {
     pub(super) chain: Vec<Vec<u8>>,
     pub(super) authorities: TrustBundle,
+}
+
+impl SignedCertificate {
+    /// Checks that a `trusted` CA vouches for it, and that it is for `own` and for the request's key.
+    pub(super) fn into_stored(
+        self,
+        request: SigningRequest,
+        own: &CertificateIdentity,
+        trusted: &[CertificateDer<'_>],
+        now: UnixMillis,
+    ) -> Result<StoredCertificate, AuthorityError> {
+        let (authorities, _) = self.authorities.check(trusted, now)?;
+        let chain = self.chain.into_iter().map(CertificateDer::from).collect();
+        let kept = StoredCertificate::new(request.accept(chain), authorities)?;
+        if kept.identity() != own {
+            return Err(AuthorityError::LeafForeign { found: *kept.identity(), own: *own });
+        }
+        kept.credentials()?;
+        Ok(kept)
+    }
 }
 
 /// The answer to a request to join.
@@ -85,6 +131,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<JoinRequest>(bytes);
+    codec::fuzz::<ExpiredRequest>(bytes);
     codec::fuzz::<JoinResponse>(bytes);
     codec::fuzz::<RenewalRequest>(bytes);
     codec::fuzz::<RenewalReply>(bytes);
@@ -131,6 +178,15 @@ mod tests {
         ];
 
         assert_eq!(lines.concat(), include_str!("../../../tests/data/invite/messages-v1.txt"));
+    }
+
+    #[test]
+    fn the_request_for_an_expired_certificate_keeps_its_bytes_and_is_no_join_request() {
+        let request = ExpiredRequest { certificate: vec![7], request: vec![4, 5] };
+
+        assert_eq!(request.encode(), [2, 1, 7, 2, 4, 5]);
+        assert_eq!(decode::<JoinRequest>(&request.encode()).err(), Some(CodecError::Newer(2)));
+        assert_eq!(ExpiredRequest::decode(&request.encode()), Some(Ok(request)));
     }
 
     #[test]

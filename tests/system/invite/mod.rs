@@ -1,6 +1,7 @@
 //! Tests members that hold the CA's key together with nodes that do not.
 
 mod certificates;
+mod expired;
 mod join_endpoint;
 
 use std::{path::Path, sync::Arc, time::Duration};

@@ -135,6 +135,46 @@ async fn a_token_lets_one_node_in_which_needs_it_no_more_afterwards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_whose_certificates_have_expired_returns_after_three_weeks() {
+    let bench = Bench::new().await;
+    let mut configs = vec![bench.config("one", &[])];
+    let mut nodes = vec![begin(configs[0].clone()).await.expect("it starts")];
+    configs[0].quic_addr = nodes[0].quic_addr();
+    for name in ["two", "three"] {
+        let token = token(&bench.dir("one"), HOUR_MS, None).await;
+        configs.push(bench.invited(name, &[&nodes[0]], &token.expose()));
+        nodes.push(begin(configs[configs.len() - 1].clone()).await.expect("it joins"));
+    }
+    until("all are voters", async || {
+        let status: serde_json::Value = api(&bench.dir("one"), "status", None::<&()>).await;
+        status["nodes"]
+            .as_array()
+            .is_some_and(|all| all.iter().filter(|it| it["role"] == "learner").count() == 0)
+    })
+    .await;
+    join_all(nodes.into_iter().map(Node::shutdown)).await;
+    let authority =
+        CertificateAuthority::load(&bench.dir("one").join("ca"), UnixMillis::now()).unwrap();
+    for directory in ["two", "three"].map(|name| bench.dir(name)) {
+        let identity = *StoredCertificate::load(&directory).unwrap().unwrap().identity();
+        let issued = UnixMillis(UnixMillis::now().0 - 22 * 24 * HOUR_MS);
+        let expired = authority.mint(&identity, Duration::from_hours(24), issued).unwrap();
+        StoredCertificate::new(expired, authority.certificates().to_vec())
+            .unwrap()
+            .save(&directory)
+            .unwrap();
+    }
+    // One still has its used token.
+    fs::remove_file(bench.dir("three.token")).unwrap();
+
+    let nodes = join_all(configs.into_iter().map(begin)).await;
+
+    let nodes: Vec<_> = nodes.into_iter().map(|it| it.expect("it returns")).collect();
+    assert_eq!(nodes[0].state().nodes().len(), 3);
+    join_all(nodes.into_iter().map(Node::shutdown)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn of_nodes_that_race_for_one_token_exactly_one_is_let_in() {
     let bench = Bench::new().await;
     let one = begin(bench.config("one", &[])).await.expect("it starts");
@@ -261,7 +301,7 @@ async fn the_cli_prints_a_token_alone_and_lists_and_revokes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_certificate_has_ended_is_let_in_again_by_a_token_for_its_name() {
+async fn a_node_whose_certificate_ended_long_ago_is_let_in_again_by_a_token_for_its_name() {
     let bench = Bench::new().await;
     let one = begin(bench.config("one", &[])).await.expect("it starts");
     let dir = bench.dir("one");
@@ -274,7 +314,7 @@ async fn a_node_whose_certificate_has_ended_is_let_in_again_by_a_token_for_its_n
     let kept =
         StoredCertificate::load(&bench.dir("two")).expect("readable").expect("a certificate");
     let request = SigningRequest::new(kept.identity()).expect("a request");
-    let long_ago = UnixMillis(UnixMillis::now().0 - 2 * HOUR_MS);
+    let long_ago = UnixMillis(UnixMillis::now().0 - 31 * 24 * HOUR_MS);
     let lifetime = Duration::from_hours(1);
     let chain = authority.sign(request.der(), kept.identity(), lifetime, long_ago);
     let ended =

@@ -1,15 +1,16 @@
 //! How a node without the certificate authority's key gets a certificate.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, pin::pin};
 
-use tokio::time::sleep;
+use futures_util::future::{Either, select};
+use tokio::{sync::watch, time::sleep};
 
-use super::{entry::NodeEntry, member::RETRY};
+use super::{entry::NodeEntry, identity::useless, member::RETRY};
 use crate::app::node::NodeError;
 use apolo_base::log::info;
 use apolo_base::model::{ClusterId, NodeId};
 use apolo_consensus::cluster::{self, Waiting};
-use apolo_consensus::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
+use apolo_consensus::invite::{Admission, Enrol, EnrolError, Enrolled, ExpiredRenewal, Signer};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::store;
 use apolo_consensus::transport::{
@@ -22,6 +23,7 @@ impl NodeEntry {
         &self,
         token: JoinToken,
         identity: &store::DirectoryIdentity,
+        waiting: watch::Sender<Option<Waiting>>,
     ) -> Result<Enrolled, NodeError> {
         let enrol = Enrol {
             token,
@@ -29,7 +31,7 @@ impl NodeEntry {
             name: self.config.name.clone(),
             cluster: identity.cluster,
             candidates: self.candidates.clone(),
-            waiting: self.waiting.clone(),
+            waiting,
         };
         let directory = &self.config.data_dir;
         let enrolled = Box::pin(enrol.run_in(directory, self.stop.clone())).await?;
@@ -37,6 +39,46 @@ impl NodeEntry {
         kept.map_err(|source| NodeError::Leaf { source })?;
         info!(leaf = %StoredCertificate::path(directory).display(), "the join token has been used, and is no longer needed");
         Ok(enrolled)
+    }
+
+    /// Has a member renew the expired certificate. A token is tried beside that, because it may be a new one.
+    pub(super) async fn renew(
+        &self,
+        expired: &StoredCertificate,
+        token: Option<Box<JoinToken>>,
+        identity: &store::DirectoryIdentity,
+    ) -> Result<StoredCertificate, NodeError> {
+        let renewal = ExpiredRenewal { expired, candidates: &self.candidates };
+        let invited = async {
+            let token = token.ok_or(None)?;
+            let enrolled = self.enrol(*token, identity, watch::Sender::new(None)).await;
+            enrolled.map(|it| it.kept).map_err(Some)
+        };
+        let refused = |reason: String, of_token: Option<NodeError>| {
+            let problem = format!(
+                "this certificate expired while the node was off, and was not renewed: {reason}"
+            );
+            of_token.unwrap_or_else(|| useless(&self.config, &problem))
+        };
+        let either = async {
+            match select(pin!(renewal.run(&self.waiting)), pin!(invited)).await {
+                Either::Left((Ok(kept), _)) | Either::Right((Ok(kept), _)) => Ok(kept),
+                Either::Left((Err(reason), invited)) => {
+                    invited.await.map_err(|it| refused(reason, it))
+                }
+                Either::Right((Err(error), renewal)) => {
+                    renewal.await.map_err(|it| refused(it, error))
+                }
+            }
+        };
+        let ended = self.stop.run_until_cancelled(either).await;
+        self.waiting.send_replace(None);
+        let kept = ended.ok_or(NodeError::Stopped)??;
+        let directory = &self.config.data_dir;
+        let saved = kept.save(directory).and_then(|()| SigningRequest::forget(directory));
+        saved.map_err(|source| NodeError::Leaf { source })?;
+        info!("a member renewed this node's expired certificate");
+        Ok(kept)
     }
 
     /// Finds members that can admit this node. Needed if the node got its certificate before a restart, but was not
@@ -81,6 +123,13 @@ pub(super) fn bar_removed(raft: &RaftHandle, transport: &Transport) {
     transport.bar(move |node, protocol| {
         !matches!(protocol, Protocol::Raft | Protocol::Join) && states.borrow().is_gone(node)
     });
+}
+
+/// Renews expired certificates from now on. This member may get no quorum until their nodes are back.
+pub(super) fn renew_expired(raft: &RaftHandle, transport: &Transport, directory: Option<PathBuf>) {
+    let admission =
+        Admission::new(raft.clone(), transport.clone(), Signer::new(raft.clone(), directory));
+    transport.serve_join_requests(admission.without_tokens());
 }
 
 /// Signs certificates for members without the CA's key, and admits nodes with a join token. Only members that have the

@@ -129,7 +129,7 @@ impl NodeEntry {
         let trust = match Trust::open(&self.config, node, false)? {
             Trust::Proof(Proof::Held(held)) => held,
             // The token names the cluster. It is presented once the directory is open.
-            Trust::Proof(Proof::Given(_)) | Trust::Invited(_) => {
+            Trust::Proof(Proof::Given(_)) | Trust::Invited(_) | Trust::Expired(..) => {
                 return self.open(Some(lost)).await;
             }
         };
@@ -162,9 +162,13 @@ impl NodeEntry {
             Trust::Proof(Proof::Held(held)) => held,
             Trust::Proof(Proof::Given(kept)) => return self.settle_with(settled, *kept).await,
             Trust::Invited(token) => {
-                let enrolled = self.enrol(*token, &settled.identity).await?;
+                let enrolled = self.enrol(*token, &settled.identity, self.waiting.clone()).await?;
                 settled.met = enrolled.members;
                 return self.settle_with(settled, enrolled.kept).await;
+            }
+            Trust::Expired(expired, token) => {
+                let renewed = Box::pin(self.renew(&expired, token, &settled.identity)).await?;
+                return self.settle_with(settled, renewed).await;
             }
         };
         let Some(standing) = standing else { return Ok((settled, Proof::Held(held))) };
@@ -294,7 +298,8 @@ impl NodeEntry {
             self.observe(&raft, &transport, &lease, &mut tasks, &stop);
         let data_dir = self.config.data_dir.clone();
         let (own, peers) = (Arc::clone(&credentials), transport.clone());
-        let renewal = proof.look_after(own, peers, data_dir.clone(), stop.clone());
+        let renewal =
+            proof.look_after(own, peers, (data_dir.clone(), self.candidates.clone()), stop.clone());
         tasks.push(tokio::spawn(vital("the renewal of the certificate", renewal)));
         // Only Raft may hold the store now. Stopping the member waits until the store is closed.
         let held = store;
@@ -383,6 +388,7 @@ impl NodeEntry {
         promise: Option<Promise>,
         authority: Option<PathBuf>,
     ) -> Result<ClusterMember, NodeError> {
+        enrol::renew_expired(&member.raft, &member.transport, authority.clone());
         let entered = member.take_place(self, forms, promise);
         let entered = tokio::select! {
             entered = entered => entered,

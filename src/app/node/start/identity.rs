@@ -11,6 +11,7 @@ use crate::app::node::NodeError;
 use apolo_base::config::Config;
 use apolo_base::log::info;
 use apolo_base::model::{NodeId, UnixMillis, text};
+use apolo_consensus::cluster::Candidates;
 use apolo_consensus::invite::CertificateRenewer;
 use apolo_consensus::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, CertificateRenewal, Credentials,
@@ -30,6 +31,8 @@ pub(super) enum Trust {
     Proof(Proof),
     /// It has a join token, with which it can get a certificate.
     Invited(Box<JoinToken>),
+    /// Its certificate has expired. A member may renew it, or accept the token if there is one.
+    Expired(Box<StoredCertificate>, Option<Box<JoinToken>>),
 }
 
 /// What a node authenticates with.
@@ -72,6 +75,13 @@ impl Trust {
             None => {}
         }
         match (given(config, node)?, &config.join_token_file) {
+            (Some(Ok(kept)), path) if has_expired(&kept)? => {
+                // The file of a token that was used long ago may be gone.
+                let token = path.as_deref().and_then(|path| {
+                    token(path).inspect_err(|error| info!(%error, "no join token can be used")).ok()
+                });
+                Ok(Self::Expired(Box::new(kept), token.map(Box::new)))
+            }
             (Some(Ok(kept)), _) => Ok(Self::Proof(Proof::Given(Box::new(kept)))),
             (_, Some(path)) => Ok(Self::Invited(Box::new(token(path)?))),
             (Some(Err(useless)), None) => Err(useless),
@@ -112,13 +122,15 @@ impl Proof {
         self,
         credentials: Arc<Credentials>,
         transport: Transport,
-        data_dir: PathBuf,
+        (data_dir, candidates): (PathBuf, Candidates),
         stop: CancellationToken,
     ) {
         match self {
             Self::Held(held) => held.look_after(credentials, stop).await,
             Self::Given(kept) => {
-                CertificateRenewer::new(transport, credentials, *kept, data_dir).run(stop).await;
+                let mut renewer = CertificateRenewer::new(transport, credentials, *kept, data_dir);
+                renewer.candidates = Some(candidates);
+                renewer.run(stop).await;
             }
         }
     }
@@ -172,20 +184,26 @@ fn given(
     let directory = &config.data_dir;
     let unusable = |source| NodeError::Leaf { source };
     let Some(kept) = StoredCertificate::load(directory).map_err(unusable)? else { return Ok(None) };
-    let credentials = kept.credentials().map_err(unusable)?;
-    let (_, not_after) = credentials.validity();
-    let problem = if kept.identity().node != node {
-        "this certificate belongs to a node that has lost its data"
-    } else if not_after <= UnixMillis::now() {
-        "this certificate expired while the node was off (check this machine's clock)"
-    } else {
-        return Ok(Some(Ok(kept)));
-    };
-    Ok(Some(Err(NodeError::LeafUseless {
-        path: StoredCertificate::path(directory),
+    if kept.identity().node != node {
+        return Ok(Some(Err(useless(
+            config,
+            "this certificate belongs to a node that has lost its data",
+        ))));
+    }
+    Ok(Some(Ok(kept)))
+}
+
+fn has_expired(kept: &StoredCertificate) -> Result<bool, NodeError> {
+    let credentials = kept.credentials().map_err(|source| NodeError::Leaf { source })?;
+    Ok(credentials.validity().1 <= UnixMillis::now())
+}
+
+pub(super) fn useless(config: &Config, problem: &str) -> NodeError {
+    NodeError::LeafUseless {
+        path: StoredCertificate::path(&config.data_dir),
         problem: problem.to_owned(),
         name: config.name.clone(),
-    })))
+    }
 }
 
 fn token(path: &Path) -> Result<JoinToken, NodeError> {

@@ -22,6 +22,7 @@ mod certificate;
 mod config;
 mod credentials;
 mod error;
+mod expired;
 mod files;
 mod identity;
 mod join;

@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, DistinguishedName, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::{
-    AuthorityError, CertificateIdentity, NodeCertificate,
+    AuthorityError, CertificateIdentity, NodeCertificate, StoredCertificate,
     authority::names,
     files::{self, file_error},
 };
@@ -61,6 +61,15 @@ impl SigningRequest {
         let key = KeyPair::generate()?;
         files::replace(directory, FILE, &key.serialize_pem(), files::KEY_MODE)?;
         Self::with(key, identity)
+    }
+
+    /// Creates a request with the key of an earlier certificate, which proves that this node has that key.
+    ///
+    /// # Errors
+    ///
+    /// [`AuthorityError::Sign`].
+    pub fn renewing(earlier: &StoredCertificate) -> Result<Self, AuthorityError> {
+        Self::with(KeyPair::try_from(&earlier.certificate.key)?, earlier.identity())
     }
 
     /// Removes the stored key. Call this once the certificate is stored.

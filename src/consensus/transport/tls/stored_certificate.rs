@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{
-    AuthorityError, CertificateIdentity, Credentials, NodeCertificate, PeerRefusal,
+    AuthorityError, CertificateIdentity, Credentials, NodeCertificate, PeerRefusal, Pin,
     bundle::{roots_of, vouches},
     files::{self, pem},
     inspect,
@@ -23,7 +23,7 @@ const FILE: &str = "leaf.pem";
 /// The certificate and the CAs that a node without the CA's key has received.
 #[derive(Debug)]
 pub struct StoredCertificate {
-    certificate: NodeCertificate,
+    pub(super) certificate: NodeCertificate,
     authorities: Vec<CertificateDer<'static>>,
     identity: CertificateIdentity,
 }
@@ -108,6 +108,19 @@ impl StoredCertificate {
         &self.authorities
     }
 
+    /// The hashes of the trusted CAs' keys.
+    #[must_use]
+    pub fn pins(&self) -> Vec<Pin> {
+        let parsed = self.authorities.iter().filter_map(|der| X509Certificate::from_der(der).ok());
+        parsed.map(|(_, authority)| Pin::of(authority.public_key().raw)).collect()
+    }
+
+    /// The node's own certificate.
+    #[must_use]
+    pub fn der(&self) -> &CertificateDer<'static> {
+        &self.certificate.chain[0]
+    }
+
     /// The CA that signed the certificate.
     #[must_use]
     pub const fn issuer(&self) -> Option<&CertificateDer<'static>> {
@@ -155,7 +168,10 @@ impl StoredCertificate {
     }
 }
 
-fn is_signed_by(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+pub(super) fn is_signed_by(
+    certificate: &CertificateDer<'_>,
+    authority: &CertificateDer<'_>,
+) -> bool {
     X509Certificate::from_der(certificate).is_ok_and(|(_, certificate)| {
         vouches(authority, certificate.tbs_certificate.as_ref(), &certificate.signature_value.data)
     })

@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{super::script::{HEARTBEAT_MS, ScriptedPeer}, *};
+use super::{
+    super::script::{HEARTBEAT_MS, ScriptedPeer},
+    *,
+};
 use apolo_base::model::Checkpoint;
 
 /// A heartbeat interval that no test reaches, not even with the jitter of the first one.
