@@ -129,8 +129,10 @@ impl Pair {
         run.loses_nothing(1);
         assert_eq!(["READY", "GUILD_DELETE", "closed"].map(|it| bot.count(it)), [1, 0, 0]);
         let lacks_events = {
-            let (own, other) = (bot.got.lock(), bot.second_got.lock());
-            other.events.iter().any(|it| !own.events.contains(it))
+            // A deploy's old process gets the changes that it has missed, if it returns meanwhile.
+            let mut handled = bot.got.lock().events.clone();
+            handled.extend(&first.got.lock().events);
+            bot.second_got.lock().events.iter().any(|it| !handled.contains(it))
         };
         let has_warned = logged("so it does not get that one's events") > 0;
         assert!(!lacks_events || self.is_unclear() && has_warned);

@@ -103,6 +103,7 @@ impl BotSession<'_, '_> {
 
     /// Writes a change that the process's successor has handled. If the session is interrupted, the guilds come anew.
     pub(super) fn write_missed(&mut self, shard: ShardId, event: &WaitingEvent) {
+        self.gateway.supervised.note_missed_change(shard, event.position);
         self.share(shard, || NewsContent::Event(event.clone()));
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
         let data = payload.data().unwrap_or("null");

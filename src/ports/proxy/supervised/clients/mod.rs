@@ -30,7 +30,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{BotStart, PingAnswers, StartId, SupervisedConnections};
 use apolo_base::log::warn;
-use apolo_base::model::{GuildId, SessionId, Unpoisoned as _};
+use apolo_base::model::{Checkpoint, GuildId, SessionId, ShardId, Unpoisoned as _};
 use apolo_consensus::state::claims::{BotProcess, ClaimRequest, Claims};
 use choice::{ClientId, Role, Stage};
 use table::{Client, ClientLink, ClientTable, Login, LoginDoubt};
@@ -93,6 +93,13 @@ impl SupervisedConnections {
         }
         let role = ClientRole { all, id, process: Arc::new(process.clone()) };
         Some(OwnClient { role, commands, missed, news })
+    }
+
+    /// Notes that an old process gets a change which it has missed. A later client of the new one must not handle it too.
+    pub(in crate::proxy) fn note_missed_change(&self, shard: ShardId, position: Checkpoint) {
+        for start in self.starts().iter() {
+            start.clients.table().recent.leave_out(shard, position);
+        }
     }
 
     /// The intents of each extra client. The claims do not show them.

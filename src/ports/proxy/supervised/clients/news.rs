@@ -1,11 +1,15 @@
 //! What the clients of a start pass on to each other, and the events that are kept for one that logs in later. Pure.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use serde_json::Value;
 use tokio::time::Instant;
 
-use apolo_base::model::{BotShard, GuildId, ShardId, ShardTotal};
+use apolo_base::model::{BotShard, Checkpoint, GuildId, ShardId, ShardTotal};
 use apolo_shards::backlog::WaitingEvent;
 
 /// How long after the first client another one may log in, and still get all events.
@@ -51,6 +55,8 @@ pub(super) struct RecentEvents {
     /// How many events were offered. The kept ones are the last of them.
     count: u64,
     until: Option<Instant>,
+    /// The kept events that another start's process has got since.
+    handled_elsewhere: BTreeSet<(ShardId, Checkpoint)>,
 }
 
 impl SharedNews {
@@ -98,7 +104,20 @@ impl RecentEvents {
     /// The kept events after a position.
     pub(super) fn since(&self, position: u64) -> impl Iterator<Item = &SharedNews> {
         let later = usize::try_from(self.count - position).unwrap_or(usize::MAX);
-        self.kept.iter().skip(self.kept.len().saturating_sub(later)).map(|(_, news)| news)
+        let kept = self.kept.iter().skip(self.kept.len().saturating_sub(later));
+        kept.map(|(_, news)| news).filter(|it| match &it.content {
+            NewsContent::Event(event) => {
+                !self.handled_elsewhere.contains(&(it.shard, event.position))
+            }
+            NewsContent::Held(_) | NewsContent::Guilds { .. } => true,
+        })
+    }
+
+    /// Gives this event to no later client, because the process that the start has displaced gets it now.
+    pub(super) fn leave_out(&mut self, shard: ShardId, position: Checkpoint) {
+        if !self.kept.is_empty() {
+            self.handled_elsewhere.insert((shard, position));
+        }
     }
 
     /// Whether events after this position are no longer kept.
@@ -108,7 +127,7 @@ impl RecentEvents {
 
     pub(super) fn expire(&mut self, now: Instant) {
         if !self.is_keeping(now) {
-            (self.kept, self.bytes) = Default::default();
+            (self.kept, self.bytes, self.handled_elsewhere) = Default::default();
         }
         while let Some((_, news)) =
             self.kept.pop_front_if(|(at, _)| self.bytes > KEPT_BYTES_MAX || now >= *at + KEPT_FOR)

@@ -20,7 +20,7 @@ const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 pub(super) struct ClientTable {
     clients: BTreeMap<ClientId, Client>,
     last_id: ClientId,
-    recent: RecentEvents,
+    pub(super) recent: RecentEvents,
     /// Until when a login belongs to the bot's start. `None` before a client is ready.
     early_until: Option<Instant>,
 }
