@@ -77,9 +77,10 @@ async fn a_crash_is_told_without_secrets_until_the_webhook_is_deleted() {
         [PATIENT, "--intents=GUILDS", "--notify-after=5s", "--", "/bin/sh", "-c", CRASHES];
     let mut nodes = Nodes::launch(quiet_discord(), 1, &settings).await;
     nodes.kill(0);
-    assert!(said(&nodes.apolo(0, &["doctor", "--notify"])).contains("APOLO_NOTIFY_URL is not set"));
+    let send_test = |nodes: &Nodes| nodes.command(0).args(["doctor", "--notify"]).output().unwrap();
+    assert!(said(&send_test(&nodes)).contains("APOLO_NOTIFY_URL is not set"));
     nodes.set("APOLO_NOTIFY_URL", &url);
-    assert!(nodes.apolo(0, &["doctor", "--notify"]).status.success());
+    assert!(send_test(&nodes).status.success());
     assert!(webhook.text(0).await.contains("this is a test"));
     webhook.status.store(429, Ordering::SeqCst);
 
@@ -95,9 +96,10 @@ async fn a_crash_is_told_without_secrets_until_the_webhook_is_deleted() {
     webhook.status.store(404, Ordering::SeqCst);
     let status = || said(&nodes.apolo(0, &["status"]));
     until("the note", async || status().contains("fails: it answers 404 Not Found")).await;
-    let test = nodes.apolo(0, &["doctor", "--notify"]);
+    let test = send_test(&nodes);
     assert_eq!(test.status.code(), Some(1));
-    let shown = ["logs", "config", "events"].map(|it| said(&nodes.apolo(0, &[it]))).concat();
+    let show = |command| said(&nodes.command(0).arg(command).output().unwrap());
+    let shown = ["logs", "config", "events"].map(show).concat();
     let log = nodes.log(0);
     let own_lines: String = log.lines().filter(|it| !it.contains("sends to ")).collect();
     for output in [shown, status(), said(&test), own_lines, told.clone()] {
@@ -163,6 +165,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
         told.contains("warning: node-1 is lost") && told.ends_with("Seen from node-2."),
         "{told}"
     );
-    assert!(is_served(&machines.nodes, 2).await);
+    let check = http::get(monitored, "ready?for=bot").await;
+    assert!(matches!(check, Some((true, _))), "{check:?} after {told}");
     assert_eq!(webhook.bodies().len(), 3);
 }

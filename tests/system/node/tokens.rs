@@ -149,7 +149,7 @@ async fn a_cluster_whose_certificates_have_expired_returns_after_three_weeks() {
         let status: serde_json::Value = api(&bench.dir("one"), "status", None::<&()>).await;
         status["nodes"]
             .as_array()
-            .is_some_and(|all| all.iter().filter(|it| it["role"] == "learner").count() == 0)
+            .is_some_and(|all| all.iter().filter(|it| it["role"] == "voter").count() == 2)
     })
     .await;
     join_all(nodes.into_iter().map(Node::shutdown)).await;
