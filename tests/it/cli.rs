@@ -375,6 +375,16 @@ fn a_file_that_holds_no_join_token_ends_with_64_and_says_why() {
 }
 
 #[test]
+fn a_debug_build_says_so_once_before_it_runs_a_real_bot() {
+    // The node ends at its data directory, before it asks Discord.
+    let words = ["run", "--data-dir", "/dev/null/data", "--http-addr", "127.0.0.1:0"];
+
+    let said = stderr(&apolo(&words, &[("DISCORD_TOKEN", "any")]));
+
+    assert_eq!(said.matches("debug build").count(), usize::from(cfg!(debug_assertions)), "{said}");
+}
+
+#[test]
 fn a_join_token_without_a_peer_ends_with_64() {
     let output =
         apolo(&["join", "--join-token-file", "/does/not/exist"], &[("DISCORD_TOKEN", "any")]);

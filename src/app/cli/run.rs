@@ -106,6 +106,13 @@ pub(super) async fn node(
             "--restart on-failure is ignored, because the cluster keeps the bot running; use `apolo stop`",
         );
     }
+    // For a trial at the simulator, a debug build is enough.
+    if cfg!(debug_assertions) && config.discord_api.host_str() == Some("discord.com") {
+        warn_in_log(
+            &config,
+            "this is a debug build, which is several times slower; install apolo without --debug",
+        );
+    }
     config.runs_bot = !bot.command.is_empty();
     if config.runs_bot {
         settle_folders(&mut config.data_dir);
