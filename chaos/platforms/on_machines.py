@@ -25,7 +25,7 @@ class OnMachines(Suite):
     def install(self) -> None:
         run(f"""
             cd {self.work}/shared; apolo/usr/local/bin/apolo ca create --ca-dir ca
-            cp -r {ROOT}/deploy/compose/own-image {ROOT}/deploy/systemd .
+            cp -r {ROOT}/deploy/compose/own-image .
             printf '%s\n' DISCORD_TOKEN=simulated DISCORD_API={API} >.env""")
         for machine in self.machines.values():
             self.set_up(machine)
@@ -99,6 +99,8 @@ class Compose(OnMachines):
 
 class Systemd(OnMachines):
     PLANNED = ("restart",)
+    # The bot ignores them.
+    ODD_WORDS = ("a b", "it's", '"%n"', "$HOME")
 
     def set_up(self, machine: Machine) -> None:
         machine.run(f"""
@@ -107,12 +109,20 @@ class Systemd(OnMachines):
             cp -a bot/usr/local /guest/usr/; cp -r bot/app /guest/srv/bot; cp -r ca .env /guest/srv/bot/
             sed -i 's/node /node --env-file=.env /' /guest/srv/bot/package.json
             install -m 755 apolo/usr/local/bin/apolo /guest/usr/bin/apolo
-            install -m 644 systemd/apolo-bot.service /guest/etc/systemd/system/
             systemctl --root /guest mask docker.service docker.socket containerd.service timers.target""")
         settings = f"[Service]\nEnvironment=VERSION=1 DISCORD_API={API}\n"
         machine.write("/guest/etc/systemd/system/apolo-bot.service.d/test.conf", settings)
         self.start_daemon(machine)
-        self.in_guest(machine, "useradd --create-home bot; chown -R bot: /srv/bot; systemctl enable --now apolo-bot")
+        line = ["join", *self.machines, "--expect", "3", "--ca-dir", "./ca", "--", "npm", "start", "--", *self.ODD_WORDS]
+        self.in_guest(
+            machine,
+            f"""useradd --create-home bot; chown -R bot: /srv/bot; cd /srv/bot
+            runuser -u bot -- apolo startup {shlex.join(line)} >/etc/systemd/system/apolo-bot.service
+            systemctl daemon-reload; systemctl enable --now apolo-bot""",
+        )
+        main = "/proc/$(systemctl show --value -p MainPID apolo-bot)"
+        words = self.in_guest(machine, f"tr '\\0' '\\n' <{main}/cmdline").splitlines()
+        require(words[1:] == line, f"systemd has changed the line: {words}")
 
     def start_daemon(self, machine: Machine) -> None:
         group = f"/sys/fs/cgroup/boot-{machine.boots}"
