@@ -237,7 +237,7 @@ impl<'a> GatewayConnection<'a> {
         if let Some(client) = self.client.as_ref().filter(|it| it.role.is_extra())
             && (!client.role.has_rival() || self.may_displace(&process))
         {
-            client.step_up(false);
+            client.step_up_at_login(&gateway.relay.claims());
         }
         let role = self.client.as_ref().map(|it| it.role.clone());
         let gives_way = || role.as_ref().is_some_and(|it| it.gives_way());

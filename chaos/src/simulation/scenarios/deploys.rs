@@ -186,12 +186,13 @@ scenarios!(
     }
 
     fn a_takeover_within_the_new_start_begins_its_trial_anew(stage: &mut Stage) {
+        stage.habits.has_manager = true;
         let (run, old, _) = stage.hosts(1, "");
         let new = run.deploy();
         run.serves(5, new);
         run.pass(seconds(2));
 
-        let second = Process::start(run.world, new.shard, new.host, Habits::default());
+        let second = Process::start(run.world, new.shard, new.host, run.world.plan.habits);
         *second.child.lock() = 1;
         run.serves(2, second);
         run.pass(seconds(4));

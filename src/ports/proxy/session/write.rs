@@ -10,7 +10,7 @@ use super::{
 };
 use crate::proxy::supervised::{NewsContent, SharedNews};
 use crate::relay::CommandTarget;
-use apolo_base::model::ShardId;
+use apolo_base::model::{BotShard, ShardId};
 use apolo_discord::gateway::Interactions;
 use apolo_shards::backlog::{DropReason, WaitingEvent};
 use apolo_shards::bot::Event;
@@ -29,6 +29,8 @@ impl BotSession<'_, '_> {
                 break;
             } else if self.write_guild() {
                 continue;
+            } else if gets_events && let Some(news) = self.next_from_before_login() {
+                self.write_from_before_login(news);
             } else if gets_events && let Some(event) = self.subscriptions.next_event() {
                 self.write_event(event);
             } else {
@@ -105,6 +107,27 @@ impl BotSession<'_, '_> {
     pub(super) fn write_missed(&mut self, shard: ShardId, event: &WaitingEvent) {
         self.gateway.supervised.note_missed_change(shard, event.position);
         self.share(shard, || NewsContent::Event(event.clone()));
+        self.write_past_event(shard, event);
+    }
+
+    /// The next event that only an earlier client of the start has got.
+    fn next_from_before_login(&mut self) -> Option<SharedNews> {
+        let client = self.connection.client.as_mut().filter(|_| !self.subscriptions.events_wait)?;
+        client.missed.pop_front()
+    }
+
+    fn write_from_before_login(&mut self, SharedNews { shard, shards, content, .. }: SharedNews) {
+        let NewsContent::Event(event) = content else { return };
+        let own = self.claim.process.bot_shard;
+        let is_known_guild = event.name.as_str() == "GUILD_CREATE"
+            && event.guild.is_some_and(|it| self.knowledge.is_available(it));
+        if BotShard::of_event(own.total, event.guild, (shard, shards)) == own && !is_known_guild {
+            self.write_past_event(shard, &event);
+        }
+    }
+
+    /// Writes an event that its owner counts as handled already.
+    fn write_past_event(&mut self, shard: ShardId, event: &WaitingEvent) {
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
         let data = payload.data().unwrap_or("null");
         let PreparedEvent { before, data, after } =

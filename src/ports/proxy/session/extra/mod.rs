@@ -98,7 +98,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let mut unread: Vec<_> = knowledge.awaited().filter(|_| intents.gets_guilds()).collect();
         unread.sort_by_key(|guild| shard_for_guild(*guild, shards));
         let commands = CommandQueues::new(relay.clone(), shards);
-        let queue = NewsQueue::new(std::mem::take(&mut client.missed));
+        let queue = NewsQueue::new(std::mem::take(&mut client.missed).into());
         Self {
             connection,
             client,

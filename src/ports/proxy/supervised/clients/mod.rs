@@ -21,7 +21,7 @@ pub(in crate::proxy) use {
 };
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
 };
@@ -44,7 +44,7 @@ pub(in crate::proxy) struct OwnClient {
     pub(crate) role: ClientRole,
     pub(crate) commands: mpsc::Receiver<SharedCommand>,
     /// The events that other clients have got before its login.
-    pub(crate) missed: Vec<SharedNews>,
+    pub(crate) missed: VecDeque<SharedNews>,
     /// An extra client takes these at once, and bounds what it keeps.
     pub(crate) news: mpsc::UnboundedReceiver<SharedNews>,
 }
@@ -92,7 +92,7 @@ impl SupervisedConnections {
             None => {}
         }
         let role = ClientRole { all, id, process: Arc::new(process.clone()) };
-        Some(OwnClient { role, commands, missed, news })
+        Some(OwnClient { role, commands, missed: missed.into(), news })
     }
 
     /// Notes that an old process gets a change which it has missed. A later client of the new one must not handle it too.
@@ -160,11 +160,29 @@ impl OwnClient {
     /// Makes this the main client, if it is chosen and no news waits for it. `has_ready` says whether it has been
     /// served as an extra client.
     pub(in crate::proxy) fn step_up(&self, has_ready: bool) -> bool {
+        self.missed.is_empty() && self.take_over(has_ready)
+    }
+
+    /// The same at its login. If a deploy's old process has returned, no session of this start can be continued, so an
+    /// extra client would get its guilds twice. Its own session then writes the missed events.
+    pub(in crate::proxy) fn step_up_at_login(&self, claims: &Claims) {
+        let is_returned = {
+            let table = self.role.all.table();
+            let mut held = claims.held().map(|it| &it.process);
+            held.any(|process| {
+                process.bot_shard.excludes(self.role.process.bot_shard)
+                    && table.all().all(|it| it.session != process.session)
+            })
+        };
+        if self.missed.is_empty() || is_returned && !self.role.has_rival() {
+            self.take_over(false);
+        }
+    }
+
+    fn take_over(&self, has_ready: bool) -> bool {
         let ClientRole { all, id, .. } = &self.role;
         let _turn = all.turn.write().unwrap_or_else(PoisonError::into_inner);
-        self.missed.is_empty()
-            && self.news.is_empty()
-            && all.table().step_up(*id, has_ready, Instant::now())
+        self.news.is_empty() && all.table().step_up(*id, has_ready, Instant::now())
     }
 }
 
