@@ -22,7 +22,7 @@ const SETTING_GROUPS: [(&str, &str); 8] = [
         "The bot's process",
         "spares deploy bot-release restart stop-signal bot-memory bot-moves hang-timeout",
     ),
-    ("Discord", "discord-api intents presence rest-limit guild-state"),
+    ("Discord", "discord-api intents presence rest-limit guild-state heartbeats"),
     ("The cluster", "peers discover expect voters profile format-max ca-dir join-token-file"),
     ("Kubernetes", "kubernetes-api service-account-dir"),
     (
