@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::protocol::Commit;
-use apolo_ports::api::{CopyRow, CopyStatus, NodeRow, StatusView};
+use apolo_ports::api::{CopyRow, CopyStatus, NodeRow, StatusView, TroubleKind};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Cluster {
@@ -14,6 +14,8 @@ pub(super) struct Cluster {
     /// The number of the last deploy.
     pub(super) deploy: u32,
     pub(super) is_stopped: bool,
+    /// Whether the status blames a host for a failed copy. Only a deploy ends that.
+    pub(super) has_failed_host: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -68,6 +70,7 @@ impl Cluster {
             copies: bot.rows.iter().map(copy).collect(),
             deploy: bot.deploy,
             is_stopped: bot.stopped,
+            has_failed_host: view.troubles.iter().any(|it| it.kind() == TroubleKind::CopyFailed),
         }
     }
 

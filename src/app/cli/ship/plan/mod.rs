@@ -256,7 +256,8 @@ impl<M: Machines> Shipment<'_, M> {
         }
         let now = self.await_moves().await;
         untried.retain(|node| now.as_ref().is_some_and(|it| it.has_copy_on(node)));
-        if !untried.is_empty() && self.ask::<()>(self.informant, Step::Deploy).await.is_err() {
+        let needs_deploy = !untried.is_empty() || now.as_ref().is_some_and(|it| it.has_failed_host);
+        if needs_deploy && self.ask::<()>(self.informant, Step::Deploy).await.is_err() {
             good.retain(|it| !untried.contains(it));
         }
         let members = now.as_ref().unwrap_or(before).members.iter();

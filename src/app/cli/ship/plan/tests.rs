@@ -143,6 +143,15 @@ fn idle_machines_follow_the_trial_and_a_repeated_run_does_nothing() {
 }
 
 #[test]
+fn a_host_that_is_blamed_for_the_old_code_is_cleared_by_a_last_deploy() {
+    let mut fake = Fake::new(&[]);
+    fake.cluster.has_failed_host = true;
+
+    assert_eq!(fake.ship(), shipped(2, &[]));
+    assert_eq!(fake.steps[3..], ["a Update", "c Update", "Deploy"]);
+}
+
+#[test]
 fn a_failure_goes_back_and_deploys_again_only_if_a_process_was_tried() {
     for (failing, steps) in [
         ("b Try", &["b Try", "b GoBack"][..]),
