@@ -40,7 +40,7 @@ pub(super) struct Arguments {
     /// Instead, send a test message to the webhook in APOLO_NOTIFY_URL
     #[arg(long, conflicts_with = "live")]
     notify: bool,
-    /// Instead, try with a test bot what Discord does not document; asks, takes three minutes, and spends 3 to 8 identifies
+    /// Instead, try with a test bot what Discord does not document; asks, takes four minutes, and spends 3 to 8 identifies
     #[arg(long)]
     live: bool,
     /// How long --live compares events
