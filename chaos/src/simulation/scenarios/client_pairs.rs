@@ -160,6 +160,22 @@ scenarios!(
         Pair { place: Place::Program, stays: SOON, ..Pair::PLAIN }.play(stage);
     }
 
+    fn a_deploy_just_after_the_crash_of_a_job_repeats_nothing(stage: &mut Stage) {
+        let (place, occasion) = (Place::Program, Occasion::FirstStart);
+        let job =
+            Pair { is_first: false, intents: MORE, place, stays: LATER, crashes: true, occasion };
+        stage.habits.second_client = Some(job.client());
+        let (run, ..) = stage.hosts(1, "--intents GUILDS,GUILD_MESSAGES,GUILD_MESSAGE_REACTIONS");
+        run.edit(0..1, |it| it.second_client = None);
+        run.logs(10, "has broken");
+        run.pass(seconds(2));
+
+        run.deploy();
+
+        assert_eq!(run.deployed(15), Ok(()));
+        run.loses_nothing(2);
+    }
+
     fn a_job_with_more_intents_that_crashes_costs_no_command(stage: &mut Stage) {
         let (place, occasion) = (Place::Program, Occasion::StopAndStart);
         Pair { is_first: false, intents: MORE, place, stays: LATER, crashes: true, occasion }

@@ -38,9 +38,9 @@ pub(in crate::proxy) enum BotFrame {
     Pong(Vec<u8>),
     /// A frame that Discord would refuse.
     Malformed,
-    /// The connection has ended. A close frame with code 1000 or 1001 ends the session too.
+    /// The connection has ended. `code` is that of its close frame, if one has come.
     Closed {
-        for_good: bool,
+        code: Option<u16>,
     },
 }
 
@@ -78,11 +78,11 @@ pub(in crate::proxy) async fn listen(
     frames: mpsc::Sender<BotFrame>,
     heard: impl Fn(bool),
 ) -> Infallible {
-    let mut for_good = false;
+    let mut close_code = None;
     while let Some(Ok(message)) = stream.next().await {
         heard(true);
         let frame = if let Some((code, _)) = message.as_close() {
-            for_good = matches!(u16::from(code), 1000 | 1001);
+            close_code = Some(code.into());
             continue;
         } else if message.is_pong() {
             BotFrame::Pong(message.as_payload().to_vec())
@@ -97,7 +97,7 @@ pub(in crate::proxy) async fn listen(
         }
     }
     heard(false);
-    let _ = frames.send(BotFrame::Closed { for_good }).await;
+    let _ = frames.send(BotFrame::Closed { code: close_code }).await;
     pending().await
 }
 
@@ -110,8 +110,8 @@ pub(in crate::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, Bot
         Some(BotFrame::Malformed) => {
             Err(BotDisconnect::Refused(4002, "a frame that can't be read"))
         }
-        Some(BotFrame::Closed { for_good: true }) => Err(BotDisconnect::Done),
-        Some(BotFrame::Closed { for_good: false }) | None => Err(BotDisconnect::Gone),
+        Some(BotFrame::Closed { code: Some(1000 | 1001) }) => Err(BotDisconnect::Done),
+        Some(BotFrame::Closed { .. }) | None => Err(BotDisconnect::Gone),
         Some(frame) => Ok(frame),
     }
 }

@@ -37,6 +37,8 @@ pub(in crate::proxy) struct BotSocket {
     pub(crate) received_at: Instant,
     /// The sequence number with which the process has announced its end.
     pub(crate) ends_after: Option<u64>,
+    /// Whether the process has sent a close frame, as a library does before it connects again.
+    pub(crate) has_close_frame: bool,
     /// Whether the process has yet to report that it is ready.
     pub(crate) is_starting: bool,
     pub(crate) answers: PingAnswers,
@@ -72,6 +74,7 @@ impl BotSocket {
             answers_at: None,
             received_at,
             ends_after: None,
+            has_close_frame: false,
             is_starting: false,
             answers,
         };
@@ -112,6 +115,7 @@ impl BotSocket {
                 },
             };
             self.received_at = Instant::now();
+            self.has_close_frame |= matches!(frame, Some(BotFrame::Closed { code: Some(_) }));
             if self.ends_after.is_some() && matches!(frame, Some(BotFrame::Closed { .. })) {
                 return Err(BotDisconnect::Done);
             }

@@ -78,6 +78,9 @@ impl BotSession<'_, '_> {
                 }
                 EndStep::AwaitResume(end) => {
                     let gone_at = (end == BotDisconnect::Gone).then(Instant::now);
+                    if gone_at.is_some() && !self.connection.socket.has_close_frame {
+                        self.role().inspect(|it| it.note_crash());
+                    }
                     self.close_broken(end).await;
                     self.wait_for_return(Departure::Break, gone_at).await;
                     break Err(BotDisconnect::Gone);

@@ -42,6 +42,10 @@ pub(super) struct ClientFacts {
     pub(super) is_early: bool,
     pub(super) role: Role,
     pub(super) stage: Stage,
+    /// The ready client, in another process or thread, from which it has taken the claim.
+    pub(super) displaced: Option<ClientId>,
+    /// Whether its connection has ended without a close frame, so that it will not resume its session.
+    pub(super) has_crashed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,7 +76,7 @@ pub(in crate::proxy) enum Departure {
 /// The clients that should have a claim now. No two of them overlap.
 ///
 /// A main client stays, unless an early one has more intents. That one takes over once it is ready, so that no event
-/// waits for its start. A free claim goes to the client with the most intents, and then to the oldest.
+/// waits for its start, and returns the claim at once if it crashes. A free claim goes to the client with the most intents, and then to the oldest.
 pub(super) fn main_clients(all: &[ClientFacts], now: Instant) -> Vec<ClientId> {
     let mut candidates: Vec<_> = all.iter().filter(|it| it.is_candidate(all, now)).collect();
     candidates.sort_by_cached_key(|it| {
@@ -130,6 +134,10 @@ impl ClientFacts {
             Departure::Break => KEPT_AFTER_BREAK,
         };
         let follows = |it: &Self| {
+            // While the claim is kept, no event counts as handled, and a deploy would repeat those of the bot.
+            if self.has_crashed && self.displaced == Some(it.id) {
+                return true;
+            }
             let is_as_good = it.intent_count() >= self.intent_count();
             if it.logged_in_at >= left_at {
                 is_as_good || it.may_continue(self)

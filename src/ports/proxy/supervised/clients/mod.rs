@@ -277,6 +277,11 @@ impl ClientRole {
         self.all.table().leave(self.id, departure, Instant::now());
     }
 
+    /// Its connection has ended without a close frame.
+    pub(in crate::proxy) fn note_crash(&self) {
+        self.all.table().change(self.id, |it| it.facts.has_crashed = true);
+    }
+
     /// Whether an extra client waits for this one's events.
     pub(in crate::proxy) fn has_extra(&self) -> bool {
         self.all.fresh().open_others(self.id).any(|it| it.facts.role == Role::Extra)

@@ -94,6 +94,8 @@ impl ClientTable {
             is_early: self.early_until.is_none_or(|until| now < until),
             role: Role::Extra,
             stage: Stage::Starting,
+            displaced: None,
+            has_crashed: false,
         };
         let login = self.missed_by(&facts);
         let returns_early = self.continued_by(&facts).any(|it| {
@@ -175,15 +177,19 @@ impl ClientTable {
             return false;
         }
         let own = self.clients[&id].facts;
+        let mut displaced = None;
         let others = self.clients.values_mut().filter(|it| it.facts.overlaps(&own));
         for other in others.filter(|it| it.facts.role != Role::Extra) {
             if !other.facts.is_open() {
                 (other.facts.role, other.is_covered) = (Role::Extra, has_news);
             } else if !own.replaces(&other.facts) && !is_planted(PlantedFault::DisplacingClient) {
                 other.facts.role = Role::Yielding(id);
+                if other.facts.origin != own.origin && other.facts.stage != Stage::Starting {
+                    displaced = Some(other.facts.id);
+                }
             }
         }
-        self.change(id, |it| it.facts.role = Role::Main);
+        self.change(id, |it| (it.facts.role, it.facts.displaced) = (Role::Main, displaced));
         true
     }
 

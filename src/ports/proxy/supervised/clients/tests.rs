@@ -182,6 +182,26 @@ async fn a_bot_that_returns_gets_the_events_that_only_its_logger_has_had() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_early_job_returns_the_claim_at_once_only_if_it_crashes() {
+    for has_crashed in [true, false] {
+        let mut rig = Rig::new();
+        let bot = rig.log_in(OWN, BOTS);
+        rig.pass(3).await;
+        let job = rig.log_in(FORK, MORE);
+        rig.pass(3).await;
+        assert_eq!(rig.mains(), [job]);
+
+        if has_crashed {
+            rig.clients[job].own.as_ref().unwrap().role.note_crash();
+        }
+        rig.leave(job, Departure::Break);
+        rig.pass(1).await;
+
+        assert_eq!(rig.mains() == [bot], has_crashed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_job_gets_only_new_events_and_never_the_claim() {
     let mut rig = Rig::new();
     let bot = rig.log_in(OWN, BOTS);
