@@ -66,8 +66,8 @@ impl Webhook {
     }
 }
 
-async fn is_served(nodes: &Nodes, nth: usize) -> bool {
-    http::get(nodes.addresses[nth].http, "ready?for=bot").await.is_some_and(|(is_ok, _)| is_ok)
+async fn fails_check(nodes: &Nodes, nth: usize) -> bool {
+    http::get(nodes.addresses[nth].http, "/ready?for=bot").await.is_some_and(|(is_ok, _)| !is_ok)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +106,7 @@ async fn a_crash_is_told_without_secrets_until_the_webhook_is_deleted() {
         assert!(!output.contains("/hook/"), "{output}");
     }
     assert!(!told.contains(TOKEN));
-    until("the check fails", async || !is_served(&nodes, 0).await).await;
+    until("the check fails", async || fails_check(&nodes, 0).await).await;
     let check = nodes.apolo(0, &["status", "--check", "--json"]);
     assert_eq!(check.status.code(), Some(1));
     assert_eq!(serde_json::from_slice::<Value>(&check.stdout).unwrap()["verdict"], "critical");
@@ -125,7 +125,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
     let monitored = machines.nodes.addresses[2].http;
     let monitor = tokio::spawn(async move {
         loop {
-            match http::get(monitored, "ready?for=bot").await {
+            match http::get(monitored, "/ready?for=bot").await {
                 Some((false, why)) => return why,
                 _ => tokio::time::sleep(WRITE_EVERY).await,
             }
@@ -152,7 +152,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
     assert!(told.contains(": critical: the bot crashes at each start, on node-"), "{told}");
     assert!(told.ends_with("```\nError: this version is broken\n```\nSeen from node-1."), "{told}");
     for nth in 0..3 {
-        assert!(!is_served(&machines.nodes, nth).await);
+        assert!(fails_check(&machines.nodes, nth).await);
     }
     broken.iter().for_each(|it| fs::remove_file(it).unwrap());
     machines.succeed(0, "apolo deploy");
@@ -165,7 +165,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
         told.contains("warning: node-1 is lost") && told.ends_with("Seen from node-2."),
         "{told}"
     );
-    let check = http::get(monitored, "ready?for=bot").await;
+    let check = http::get(monitored, "/ready?for=bot").await;
     assert!(matches!(check, Some((true, _))), "{check:?} after {told}");
     assert_eq!(webhook.bodies().len(), 3);
 }
