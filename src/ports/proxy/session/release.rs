@@ -78,9 +78,6 @@ impl BotSession<'_, '_> {
                 }
                 EndStep::AwaitResume(end) => {
                     let gone_at = (end == BotDisconnect::Gone).then(Instant::now);
-                    if gone_at.is_some() && !self.connection.socket.has_close_frame {
-                        self.role().inspect(|it| it.note_crash());
-                    }
                     self.close_broken(end).await;
                     self.wait_for_return(Departure::Break, gone_at).await;
                     break Err(BotDisconnect::Gone);
@@ -120,6 +117,9 @@ impl BotSession<'_, '_> {
         }
         if end == BotDisconnect::Gone && self.progress.journal().has_open(0, self.last_repeat) {
             self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
+        }
+        if end == BotDisconnect::Gone && !self.connection.socket.has_close_frame {
+            self.role().inspect(|it| it.note_crash());
         }
         self.connection.close(&end).await;
     }
