@@ -113,7 +113,8 @@ class Systemd(OnMachines):
         settings = f"[Service]\nEnvironment=VERSION=1 DISCORD_API={API}\n"
         machine.write("/guest/etc/systemd/system/apolo-bot.service.d/test.conf", settings)
         self.start_daemon(machine)
-        line = ["join", *self.machines, "--expect", "3", "--ca-dir", "./ca", "--", "npm", "start", "--", *self.ODD_WORDS]
+        command = ["npm", "start", "--", *self.ODD_WORDS]
+        line = ["join", *self.machines, "--expect", "3", "--ca-dir", "./ca", "--", *command]
         self.in_guest(
             machine,
             f"""useradd --create-home bot; chown -R bot: /srv/bot; cd /srv/bot
