@@ -18,6 +18,9 @@ const CRASH_DUE_AFTER: Duration = Duration::from_secs(20);
 const HOUR: Duration = Duration::from_hours(1);
 const MESSAGES_AN_HOUR_MAX: usize = 10;
 
+/// The last of these are sent only while something is critical. Otherwise a flapping link would hide a dead bot.
+const KEPT_FOR_CRITICAL: usize = 2;
+
 /// The most time that counts between two looks. In a longer gap, the node was frozen.
 const GAP_MAX: Duration = Duration::from_secs(3);
 
@@ -83,7 +86,9 @@ impl Notifier {
         self.note_start(view);
         self.count(&topics, crashes, now);
         self.spoken.retain(|at| now - *at < HOUR);
-        if self.spoken.len() >= MESSAGES_AN_HOUR_MAX {
+        let is_critical = causes.iter().any(|it| it.level == HealthStatus::Critical);
+        let kept = if is_critical { 0 } else { KEPT_FOR_CRITICAL };
+        if self.spoken.len() + kept >= MESSAGES_AN_HOUR_MAX {
             return None;
         }
         let due =

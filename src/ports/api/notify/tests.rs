@@ -177,12 +177,14 @@ fn a_node_that_becomes_the_speaker_repeats_nothing_and_tells_no_end() {
 }
 
 #[test]
-fn the_eleventh_message_waits_for_the_next_hour() {
+fn warnings_leave_two_of_an_hours_ten_messages_to_critical_troubles() {
     let mut watch = Watch::new();
 
     let told = (0..11).flat_map(|nth| watch.during(WAIT + 1, &[lost(&nth.to_string())]));
+    assert_eq!(told.count(), 8);
+    let told = ["a", "b", "c"].map(|it| watch.during(WAIT + 1, &[no_bot(), lost(it)]).len());
 
-    assert_eq!(told.count(), 10);
+    assert_eq!(told, [1, 1, 0]);
     assert_eq!(watch.during(3_600, &[lost("10")]).len(), 1);
 }
 
