@@ -117,7 +117,7 @@ class Systemd(OnMachines):
         line = ["join", *self.machines, "--expect", "3", "--ca-dir", "./ca", "--", *command]
         self.in_guest(
             machine,
-            f"""useradd --create-home bot; chown -R bot: /srv/bot; cd /srv/bot
+            f"""useradd --create-home bot; chown -R bot: /srv/bot; cd /srv/bot; PATH=/usr/local/bin:$PATH
             runuser -u bot -- apolo startup {shlex.join(line)} >/etc/systemd/system/apolo-bot.service
             systemctl daemon-reload; systemctl enable --now apolo-bot""",
         )

@@ -131,6 +131,11 @@ fn a_unit_has_the_whole_line_and_no_secret() {
 
     std::fs::write(folder.path().join(".env"), format!("TOKEN={TOKEN}")).expect("a file");
     assert!(!stderr(&startup(&["npm", "start"])).contains(".env"));
+    for (program, is_missing) in [("sh", false), ("/bin/sh", false), ("nod", true), ("./sh", true)]
+    {
+        let said = stderr(&startup(&[program]));
+        assert_eq!(said.contains(&format!("will not find {program}:")), is_missing, "{said}");
+    }
     let refused = startup(&["node", "bot.js", &format!("--login={TOKEN}")]);
     assert_eq!((refused.status.code(), &*stdout(&refused)), (Some(64), ""));
 }

@@ -7,7 +7,7 @@ mod unit;
 use std::{
     env, fs,
     io::{self, Write as _},
-    path::{self, Path},
+    path::{self, Path, PathBuf},
     process::Command,
 };
 
@@ -50,7 +50,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
-    let config = read_line(&line)?;
+    let (config, bot_program) = read_line(&line)?;
     let environment = Environment::of_process();
     let written = dot_env::token(Path::new(".env"), &Environment::default()).ok();
     refuse_secrets(&line, [&config.token, &config.api_token, &config.bot_token, &written])?;
@@ -68,6 +68,7 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
         token_warning(in_shell, written.as_ref()),
         settings_warning(&config, &environment),
         place_warning(&unit),
+        bot_program.and_then(|it| path_warning(&it, &unit)),
     ];
     warnings.iter().flatten().for_each(|it| warn(it));
     if geteuid().is_root() && environment.raw("SUDO_USER").is_some() {
@@ -77,8 +78,8 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-/// A wrong line fails now, instead of at the next boot.
-fn read_line(line: &[String]) -> Result<Config, CommandFailure> {
+/// A wrong line fails now, instead of at the next boot. Also returns the first word of the bot's command.
+fn read_line(line: &[String]) -> Result<(Config, Option<PathBuf>), CommandFailure> {
     let Some(name) = line.first().filter(|it| ["run", "join"].contains(&it.as_str())) else {
         return Err(CommandFailure::usage("the line must begin with `run` or `join`").help(EXAMPLE));
     };
@@ -93,7 +94,8 @@ fn read_line(line: &[String]) -> Result<Config, CommandFailure> {
     if name == "run" && !own.contains_id("command") {
         return Err(CommandFailure::usage("the line has no command for the bot").help(EXAMPLE));
     }
-    configure(NodeFlags::from_arg_matches(own).map_err(refuse)?)
+    let program = own.get_raw("command").and_then(|mut words| words.next()).map(PathBuf::from);
+    Ok((configure(NodeFlags::from_arg_matches(own).map_err(refuse)?)?, program))
 }
 
 fn refuse_secrets(line: &[String], known: [&Option<Token>; 4]) -> Result<(), CommandFailure> {
@@ -117,7 +119,7 @@ fn user() -> String {
     name.map_or_else(|| geteuid().as_raw().to_string(), |it| it.trim().to_owned())
 }
 
-fn text_of(what: &str, path: io::Result<path::PathBuf>) -> Result<String, CommandFailure> {
+fn text_of(what: &str, path: io::Result<PathBuf>) -> Result<String, CommandFailure> {
     let path =
         path.map_err(|error| CommandFailure::failed(format!("can't find the {what}: {error}")))?;
     let text = path.to_str().filter(|it| !it.contains(char::is_control)).map(str::to_owned);
@@ -172,6 +174,18 @@ fn place_warning(Unit { folder, program, .. }: &Unit) -> Option<String> {
     Path::new(program).starts_with(Path::new(folder).join("node_modules")).then(|| {
         "the bot's next `npm ci` may remove this apolo: install it with `npm install --global`"
             .to_owned()
+    })
+}
+
+fn path_warning(program: &Path, unit: &Unit) -> Option<String> {
+    let is_found = if program.components().count() > 1 {
+        Path::new(&unit.folder).join(program).is_file()
+    } else {
+        env::split_paths(unit.path.as_ref()?).any(|folder| folder.join(program).is_file())
+    };
+    let program = program.display();
+    (!is_found).then(|| {
+        format!("the service will not find {program}: run this in a shell that can start the bot")
     })
 }
 
