@@ -227,8 +227,12 @@ impl Run {
     pub(crate) fn serving(&self) -> Vec<&'static Process> {
         let claims = self.states.newest.claims().held();
         let living = self.world.living();
-        let with =
-            |id| living.iter().copied().find(|it| it.got.lock().session.as_ref() == Some(id));
+        let has = |process: &Process, id| {
+            [&process.got, &process.second_got]
+                .iter()
+                .any(|it| it.lock().session.as_ref() == Some(id))
+        };
+        let with = |id| living.iter().copied().find(|it| has(it, id));
         let loaded = claims.filter(|it| it.is_resumable && it.status == ClaimStatus::Connected);
         loaded.filter_map(|it| with(&it.process.session.0)).collect()
     }

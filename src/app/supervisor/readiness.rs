@@ -78,9 +78,10 @@ impl ProcessClaims {
         let taking = own.filter(|it| it.request == ClaimRequest::Takeover);
         let mut present = self.connected();
         present.extend(taking.map(|it| (it.process.bot_shard, it.process.session.clone())));
-        let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
-        lost.peek().is_some() && lost.all(|(_, session)| self.start.can_do_without(session))
+        let lost = || earlier.iter().filter(|it| !present.contains(it)).map(|(_, session)| session);
+        lost().next().is_some() && lost().all(|it| self.start.can_do_without(it))
             || are_replaced(earlier, &present)
+                && !lost().any(|it| self.start.has_lost_better_client(it))
     }
 
     /// Whether it has lost some of these sessions, and has ended each of them itself.

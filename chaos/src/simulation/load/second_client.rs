@@ -126,6 +126,9 @@ fn dispatch(
     let Process { world, id, second_got, .. } = process;
     record::trace(&format!("second client of process {id}: {name}"));
     second_got.lock().names.push(name.to_owned());
+    if name == "READY" {
+        second_got.lock().session = data["session_id"].as_str().map(str::to_owned);
+    }
     let event = world.events.lock().apply(Reader::SecondClient(*id), name, data);
     let (guild, number, _) = event?;
     record::count(SECOND_CLIENTS);

@@ -111,6 +111,8 @@ impl Pair {
             Occasion::StopAndStart => run.stop_bot_during(|_| {}),
         };
         if self.fails_deploy() {
+            // The old process gets the last events of the client that has crashed.
+            run.world.events.lock().allow_repeats(now() + seconds(5));
             assert!(run.deployed(30).is_err());
             return run.loses_nothing(3);
         }
@@ -158,6 +160,17 @@ scenarios!(
 
     fn a_script_that_logs_out_before_the_bot_logs_in_fails_no_deploy(stage: &mut Stage) {
         Pair { place: Place::Program, stays: SOON, ..Pair::PLAIN }.play(stage);
+    }
+
+    fn a_fork_without_messages_that_logs_out_first_costs_no_message(stage: &mut Stage) {
+        let occasion = Occasion::StopAndStart;
+        Pair { place: Place::Fork, stays: SOON, occasion, ..Pair::PLAIN }.play(stage);
+    }
+
+    fn a_deploy_fails_if_the_client_with_the_most_intents_crashes(stage: &mut Stage) {
+        let (place, crashes) = (Place::Program, true);
+        Pair { is_first: false, intents: MORE, place, stays: LATER, crashes, ..Pair::PLAIN }
+            .play(stage);
     }
 
     fn a_deploy_just_after_the_crash_of_a_job_repeats_nothing(stage: &mut Stage) {

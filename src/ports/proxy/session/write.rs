@@ -87,7 +87,8 @@ impl BotSession<'_, '_> {
     pub(super) fn share(&self, shard: ShardId, content: impl Fn() -> NewsContent) {
         let (source, shards) = (self.claim.process.bot_shard, self.shards);
         if let Some(client) = &self.connection.client {
-            client.role.share(&SharedNews { source, shard, shards, content: content() });
+            let news = SharedNews { source, shard, shards, content: content() };
+            self.gateway.supervised.share(&client.role, &news);
         }
     }
 
@@ -105,7 +106,6 @@ impl BotSession<'_, '_> {
 
     /// Writes a change that the process's successor has handled. If the session is interrupted, the guilds come anew.
     pub(super) fn write_missed(&mut self, shard: ShardId, event: &WaitingEvent) {
-        self.gateway.supervised.note_missed_change(shard, event.position);
         self.share(shard, || NewsContent::Event(event.clone()));
         self.write_past_event(shard, event);
     }

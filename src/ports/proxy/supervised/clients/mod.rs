@@ -30,7 +30,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{BotStart, PingAnswers, StartId, SupervisedConnections};
 use apolo_base::log::warn;
-use apolo_base::model::{Checkpoint, GuildId, SessionId, ShardId, Unpoisoned as _};
+use apolo_base::model::{GuildId, SessionId, Unpoisoned as _};
 use apolo_consensus::state::claims::{BotProcess, ClaimRequest, Claims};
 use choice::{ClientId, Role, Stage};
 use table::{Client, ClientLink, ClientTable, Login, LoginDoubt};
@@ -84,7 +84,7 @@ impl SupervisedConnections {
         match doubt {
             _ if !has_backlog => missed.clear(),
             Some(LoginDoubt::Alike) => {
-                warn!(%bot_shard, "a client of the bot has the same file and intents as an earlier one, so it does not get that one's events; if it needs them, let it log in first");
+                warn!(%bot_shard, "a client of the bot looks like an earlier one, so it does not get that one's events; if it needs them, let it log in first");
             }
             Some(LoginDoubt::Late) => {
                 warn!(%bot_shard, "a client of the bot has logged in long after the first one, so it does not get all earlier events; if it needs them, let it log in first");
@@ -95,10 +95,16 @@ impl SupervisedConnections {
         Some(OwnClient { role, commands, missed: missed.into(), news })
     }
 
-    /// Notes that an old process gets a change which it has missed. A later client of the new one must not handle it too.
-    pub(in crate::proxy) fn note_missed_change(&self, shard: ShardId, position: Checkpoint) {
-        for start in self.starts().iter() {
-            start.clients.table().recent.leave_out(shard, position);
+    /// Passes news on to the other clients of a start. A deploy's old process may get an event that the new one has
+    /// kept, so a later client of another start must not get it too.
+    pub(in crate::proxy) fn share(&self, from: &ClientRole, news: &SharedNews) {
+        from.share(news);
+        let NewsContent::Event(event) = &news.content else { return };
+        if self.starts.lock().unpoisoned().iter().filter(|it| it.strong_count() > 0).count() < 2 {
+            return;
+        }
+        for start in self.starts().iter().filter(|it| !Arc::ptr_eq(&it.clients, &from.all)) {
+            start.clients.table().recent.leave_out(news.shard, event.position);
         }
     }
 
@@ -126,6 +132,14 @@ impl BotStart {
         let table = self.clients.fresh();
         let last = table.all().rfind(|it| it.session == *session);
         last.is_some_and(|it| matches!(it.facts.stage, Stage::Left(_, Departure::Logout)))
+    }
+
+    /// Whether the client with this session has taken the claim from another, and has crashed. It may be the bot itself,
+    /// and the other only a logger.
+    pub fn has_lost_better_client(&self, session: &SessionId) -> bool {
+        let table = self.clients.fresh();
+        let last = table.all().rfind(|it| it.session == *session);
+        last.is_some_and(|it| it.facts.has_crashed && it.facts.displaced.is_some())
     }
 
     /// Whether any client is connected.
@@ -174,7 +188,11 @@ impl OwnClient {
                     && table.all().all(|it| it.session != process.session)
             })
         };
-        if self.missed.is_empty() || is_returned && !self.role.has_rival() {
+        let begins_anew = is_returned && !self.role.has_rival();
+        if begins_anew {
+            self.role.all.table().forget_kept_claims(self.role.id);
+        }
+        if begins_anew || self.missed.is_empty() {
             self.take_over(false);
         }
     }
@@ -314,7 +332,7 @@ impl ClientRole {
         self.all.turn.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::proxy) fn share(&self, news: &SharedNews) {
+    fn share(&self, news: &SharedNews) {
         self.all.table().share(self.id, news, Instant::now());
     }
 

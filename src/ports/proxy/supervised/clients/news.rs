@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use apolo_base::model::{BotShard, Checkpoint, GuildId, ShardId, ShardTotal};
+use apolo_discord::gateway::intents_needed;
 use apolo_shards::backlog::WaitingEvent;
 
 /// How long after the first client another one may log in, and still get all events.
@@ -66,6 +67,13 @@ impl SharedNews {
             NewsContent::Held(raw) => raw.len(),
             NewsContent::Guilds { guilds, .. } => size_of_val(guilds.as_slice()),
         }
+    }
+
+    /// Whether this is an event that the first intents bring, and the others do not.
+    pub(super) fn is_only_for(&self, intents: u64, others: u64) -> bool {
+        let NewsContent::Event(event) = &self.content else { return false };
+        let needed = intents_needed(event.name.as_str(), event.guild.is_some()).bits();
+        intents & needed != 0 && others & needed == 0
     }
 
     /// Whether a client can use this after it has got the newest guilds. A command would have expired, and an answer is

@@ -126,10 +126,14 @@ impl ClientTable {
         let from = self.continued_by(new).map(after).max();
         let since =
             |position| self.recent.since(position).filter(|it| it.source.excludes(new.bot_shard));
-        let missed: Vec<_> = since(from.unwrap_or_default()).cloned().collect();
+        let passed = since(0).count() - since(from.unwrap_or_default()).count();
+        let had_intents = self.continued_by(new).fold(0, |all, it| all | it.facts.intents);
+        let unheard = since(0).take(passed).filter(|it| it.is_only_for(new.intents, had_intents));
+        let missed: Vec<_> = unheard.chain(since(from.unwrap_or_default())).cloned().collect();
 
         let is_unclear = |it: &Client| match it.facts.stage {
-            Stage::Left(_, departure) => departure == Departure::Logout,
+            Stage::Left(_, Departure::Logout) => true,
+            Stage::Left(_, Departure::Break) => it.facts.intents != new.intents,
             _ => !new.replaces(&it.facts),
         };
         let mut others = self.clients.values().filter(|it| it.facts.overlaps(new));
@@ -191,6 +195,14 @@ impl ClientTable {
         }
         self.change(id, |it| (it.facts.role, it.facts.displaced) = (Role::Main, displaced));
         true
+    }
+
+    /// The claims that were kept for the clients that have left are gone, so they no longer keep this one waiting.
+    pub(super) fn forget_kept_claims(&mut self, id: ClientId) {
+        let left = self.others(id).filter(|it| !it.facts.is_open()).map(|it| it.facts.id);
+        for id in left.collect::<Vec<_>>() {
+            self.change(id, |it| it.facts.role = Role::Extra);
+        }
     }
 
     /// The client gets events from now on.

@@ -9,9 +9,10 @@ use apolo_shards::backlog::WaitingEvent;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-const FEWER: u64 = 0b001;
-const BOTS: u64 = 0b011;
-const MORE: u64 = 0b111;
+/// It brings the rig's events, which are direct messages.
+const FEWER: u64 = 1 << 12;
+const BOTS: u64 = FEWER | 0b01;
+const MORE: u64 = FEWER | 0b11;
 
 const OWN: ClientOrigin = ClientOrigin { process: 1, thread: 0, entry: 1, is_managed: false };
 const THREAD: ClientOrigin = ClientOrigin { thread: 1, ..OWN };
@@ -199,6 +200,19 @@ async fn an_early_job_returns_the_claim_at_once_only_if_it_crashes() {
 
         assert_eq!(rig.mains() == [bot], has_crashed);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bot_gets_the_events_that_its_earlier_fork_had_no_intent_for() {
+    let mut rig = Rig::new();
+    let fork = rig.log_in(FORK, BOTS & !FEWER);
+    rig.pass(3).await;
+    rig.leave(fork, Departure::Logout);
+
+    let bot = rig.log_in(OWN, BOTS);
+    rig.pass(3).await;
+
+    assert_eq!(rig.clients[bot].got, rig.all_events());
 }
 
 #[tokio::test(start_paused = true)]
