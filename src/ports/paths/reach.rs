@@ -197,6 +197,11 @@ impl DiscordPath {
         self.evidence.send_modify(|it| (it.heard, it.was_heard) = (Some(Instant::now()), true));
     }
 
+    /// Notes that a shard is connected, so the host has answered at some time.
+    pub fn note_connected(&self) {
+        self.evidence.send_if_modified(|it| !std::mem::replace(&mut it.was_heard, true));
+    }
+
     /// Notes that no shard is connected. Earlier traffic then no longer outweighs the probes.
     pub fn note_disconnected(&self) {
         self.evidence.send_modify(|it| it.heard = it.heard.filter(|_| it.missed < MISSED_MAX));

@@ -146,7 +146,9 @@ impl PathMonitor {
         }
         let has_traffic = now.iter().any(|(id, now)| before.get(id).is_some_and(|it| now > it));
         self.paths.gateway.set_urgent(!has_traffic && alarm == Some(ConnectionAlarm::Broken));
-        if !is_connected {
+        if is_connected {
+            self.paths.gateway.note_connected();
+        } else {
             self.paths.gateway.note_disconnected();
         }
         if has_traffic {
