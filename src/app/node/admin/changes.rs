@@ -10,7 +10,7 @@ use apolo_consensus::raft::{ProposeError, RaftHandle};
 use apolo_consensus::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
 use apolo_ports::api::{ChangeRequest, ChangeResult};
 use apolo_shards::agent::ShardRegistry;
-use apolo_shards::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
+use apolo_shards::control::{AdminError, AdminRefusal, AdminRequest, AdminResponse, AdminServer};
 
 /// Makes a change. Returns what was done, or why it was not.
 pub(in crate::app::node) async fn change(
@@ -124,6 +124,7 @@ async fn remove(
     admin: &AdminServer,
     node: &str,
 ) -> Result<ChangeResult, String> {
+    const RECOVER: &str = "if most nodes are gone for good, see `apolo recover --help`";
     // A node that was lost before its first start was complete has an id but no name.
     let nameless = raft.members().borrow().all().find(|member| member.to_string() == node);
     let id = match (find_first(state, node, NodePresence::Lost), nameless) {
@@ -137,12 +138,16 @@ async fn remove(
                 "{name} is removed from the cluster; before it can join again, its data directory must be emptied"
             ),
         }),
-        Err(AdminError::Refused(refusal)) => Err(format!("{name} can't be removed: {refusal}")),
         Err(_) if !raft.reaches_quorum() => Err(format!(
-            "{name} can't be removed without a quorum: start the missing nodes; if they are gone for good, see \
-             `apolo recover --help`"
+            "{name} can't be removed without a quorum: start the missing nodes; {RECOVER}"
         )),
-        Err(error) => Err(error.to_string()),
+        Err(AdminError::Refused(refusal))
+            if !matches!(refusal, AdminRefusal::Failed(_) | AdminRefusal::NoQuorum { .. }) =>
+        {
+            Err(format!("{name} can't be removed: {refusal}"))
+        }
+        // The connections to nodes that have just died still look open.
+        Err(error) => Err(format!("{name} can't be removed: {error}; {RECOVER}")),
     }
 }
 
