@@ -20,7 +20,7 @@ mod together;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, NodeError, history::FILES_WITHIN, start::member::ClusterMember};
@@ -42,6 +42,9 @@ const RELEASES_WITHIN: Duration = Duration::from_secs(8);
 
 /// How long the stop waits until the mailboxes are closed. Without a quorum, they never are.
 const MAILBOXES_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long it then goes on refusing messages. A busy node learns of a commit later than the quorum.
+const MAILBOXES_HEARD_WITHIN: Duration = Duration::from_millis(250);
 
 impl Node {
     /// Stops a node whose data directory is an old copy, and quarantines the directory.
@@ -210,9 +213,13 @@ impl Node {
 /// Lets messages wait at their senders until the processes have connected elsewhere. One that is sent to a node as it
 /// ends would fail, because the sender can't know whether it has run.
 async fn close_mailboxes(ClusterMember { raft, me, .. }: &ClusterMember) {
-    let has_any = raft.states().borrow().has_mailboxes_at(*me);
+    if !raft.states().borrow().has_mailboxes_at(*me) {
+        return;
+    }
     let close = Command::Claims(ClaimCommand::CloseMailboxes(*me));
-    if has_any && !matches!(timeout(MAILBOXES_WITHIN, raft.propose(close)).await, Ok(Ok(_))) {
+    if matches!(timeout(MAILBOXES_WITHIN, raft.propose(close)).await, Ok(Ok(_))) {
+        sleep(MAILBOXES_HEARD_WITHIN).await;
+    } else {
         warn!("could not tell the cluster that this node takes no more messages, so some may fail");
     }
 }
