@@ -46,7 +46,7 @@ async fn renew(member: &Member, expired: &StoredCertificate) -> Result<StoredCer
         tokio::select! {
             biased;
             renewed = renewal.run(&waiting) => renewed,
-            reason = shown.wait_for(Option::is_some) => Err(reason.unwrap().as_ref().unwrap().to_string()),
+            reason = shown.wait_for(Option::is_some) => Err(reason.expect("it runs").as_ref().expect("a reason").to_string()),
         }
     };
     within("it ends", ends).await
