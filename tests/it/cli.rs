@@ -77,7 +77,7 @@ fn the_short_help_of_run_fits_a_screen() {
 }
 
 #[test]
-fn what_an_owner_types_out_of_habit_leads_to_the_right_command() {
+fn a_mistyped_command_gets_the_right_suggestion() {
     for (line, status, meant) in [
         ("reload", 64, "`apolo deploy`"),
         ("ls", 64, "`apolo status`"),

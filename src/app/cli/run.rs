@@ -90,7 +90,7 @@ pub(super) async fn node(
     new_sessions: bool,
     bot: BotArguments,
 ) -> Result<(), CommandFailure> {
-    // The nodes of `apolo dev` tell nobody.
+    // The nodes of `apolo dev` send no notifications.
     if !config.require_token()?.is_simulated() {
         config.find_notify_url(Path::new(".env"))?;
     }

@@ -78,7 +78,7 @@ impl ReceivedSequence {
         self.rare().named
     }
 
-    /// The most events that Discord is believed to keep, whatever the number of guilds.
+    /// The most events that Discord is believed to keep, even for a shard with many guilds.
     pub fn buffer_limit(&self) -> ReplayBuffer {
         self.rare().buffer_limit.unwrap_or(ReplayBuffer::LARGEST)
     }

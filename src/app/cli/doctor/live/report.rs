@@ -22,7 +22,7 @@ const PROMISES: [(&str, &str); 6] = [
     ("events", "a resharding finishes, and loses no event"),
 ];
 
-/// No trial makes so many events, whatever the number of the test bot's guilds.
+/// No trial makes so many events, even if the test bot has many guilds.
 const LARGER_BOTS: &str =
     "the same for larger bots, for which apolo assumes a buffer of up to 3,500 events";
 

@@ -37,7 +37,7 @@ struct OwnerWatch {
     crash_error: Option<String>,
 }
 
-/// Starts the loop, which ends with the status. A simulated bot, as under `apolo dev`, tells nobody.
+/// Starts the loop, which ends with the status. A simulated bot, as under `apolo dev`, sends no notifications.
 pub(in crate::app::node) fn start(config: &Config, status: &Arc<StartupStatus>) {
     let is_real = !config.token.as_ref().is_some_and(Token::is_simulated);
     let Some(url) = config.notify_url.as_ref().filter(|_| is_real) else { return };

@@ -22,7 +22,7 @@ use apolo_ports::api::WebhookMessage;
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
 
-/// The shortest pause, whatever `Retry-After` says.
+/// The shortest pause, even if `Retry-After` asks for less.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How many messages wait. Older ones are outdated by the time that sending works again.
