@@ -1,6 +1,6 @@
 //! Tests that voice calls last as long as their process, wherever its connection and its shards go.
 
-use apolo::GuildId;
+use apolo::{GuildId, simulator::world::EventKind};
 use harness::{nodes::Nodes, process::Process, until};
 use serde_json::json;
 
@@ -22,10 +22,11 @@ async fn settle(process: &Process, guild: GuildId) {
 
 /// Joins a voice channel in each guild, and waits until Discord has said where to connect.
 pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
+    let servers = process.count("VOICE_SERVER_UPDATE") + guilds.len();
     for guild in guilds {
         set_channel(process, *guild, Some(CHANNEL));
     }
-    process.until("the servers", |got| got.count("VOICE_SERVER_UPDATE") == guilds.len()).await;
+    process.until("the servers", |got| got.count("VOICE_SERVER_UPDATE") == servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,9 +63,9 @@ async fn calls_survive_a_drain_and_the_loss_of_the_entry_node_and_end_with_their
     nodes.kill(1);
     // As discord.js does after a refused connection.
     let again = Process::start(nodes.gateway(0), [0, 1]).await;
-    let message =
-        super::happen(&nodes.discord, guilds[0], apolo::simulator::world::EventKind::MessageCreate);
-    super::repeated(&[&again], &[message]).await;
+    // The lost node's shards may repeat the voice servers of the first joins. These messages come after them.
+    let write = |guild: &GuildId| super::happen(&nodes.discord, *guild, EventKind::MessageCreate);
+    super::repeated(&[&again], &guilds.iter().map(write).collect::<Vec<_>>()).await;
     assert_eq!(nodes.calls(), guilds.len());
 
     // The process may be a new one after all.
