@@ -93,10 +93,10 @@ impl LogsView {
 }
 
 impl LogLine {
-    /// Whether it begins like an uncaught error of JavaScript or Python.
+    /// Whether it begins like an uncaught error of JavaScript or Python, or like the end of their runtimes.
     fn is_error(&self) -> bool {
         let name = self.text.split([':', ' ', '[']).next().unwrap_or_default().to_lowercase();
-        name.ends_with("error") || name.ends_with("exception")
+        name.ends_with("error") || name.ends_with("exception") || name == "fatal"
     }
 }
 
@@ -127,5 +127,14 @@ mod tests {
         let unknown = last_error(&["Error: old", python, "starting"]).unwrap();
         assert_eq!(unknown, "last output: discord.errors.LoginFailure: no token");
         assert_eq!(last_error(&[]), None);
+    }
+
+    #[test]
+    fn the_end_of_a_runtime_is_found_above_its_native_stack() {
+        for fatal in ["FATAL ERROR: Reached heap limit", "Fatal Python error: Segmentation fault"] {
+            let output = format!("{fatal}\n 1: 0xb8a3e0 node::Abort() [node]");
+
+            assert_eq!(last_error(&[&output]).unwrap(), fatal);
+        }
     }
 }
