@@ -42,7 +42,8 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
     let mut causes = Vec::new();
     while let Some(&first) = roots.first() {
         let alike = roots.extract_if(.., |it| *it == first || it.is_like(first));
-        let nodes: Vec<_> = alike.filter_map(|it| it.node.clone()).collect();
+        let mut nodes: Vec<_> = alike.filter_map(|it| it.node.clone()).collect();
+        nodes.sort();
         let mut cause = Cause {
             kind: first.kind.clone(),
             level: first.level,
@@ -145,7 +146,7 @@ mod tests {
         BotShardStatus, CopiesView, CrashLoop, NodeDiagnosis, PathProblem, PathProblemKind,
         sample_gateway, sample_view,
     };
-    use apolo_base::model::DiskSpace;
+    use apolo_base::model::{DiskSpace, WrongClock};
 
     fn trouble(kind: &str, node: &str, level: HealthStatus, text: &str) -> Trouble {
         let node = Some(node.to_owned()).filter(|it| !it.is_empty());
@@ -199,7 +200,7 @@ mod tests {
     fn the_same_trouble_of_several_nodes_is_told_once() {
         let of = |node| trouble("noGateway", node, Degraded, &format!("{node} cannot reach it"));
 
-        assert_eq!(texts(&["a", "b", "c"].map(of)), ["a, b and c cannot reach it"]);
+        assert_eq!(texts(&["c", "a", "b"].map(of)), ["a, b and c cannot reach it"]);
         for shared in
             [NodeDiagnosis::DiskFull, NodeDiagnosis::CopyFailed { why: "", stops_update: true }]
         {
@@ -226,6 +227,36 @@ mod tests {
         let texts: Vec<_> = causes(&view).into_iter().map(|it| it.text).collect();
 
         assert_eq!(texts, ["no bot", "c is lost", &link("b").to_string()]);
+    }
+
+    #[test]
+    fn a_clock_that_is_days_off_explains_why_its_node_is_cut_off() {
+        let unreached = ["a".to_owned(), "b".to_owned()];
+        let seen_by_itself = Diagnosis::NoQuorum { voters: 3, unreached: &unreached }.trouble();
+        let seen_by_another = NodeDiagnosis::Lost { silent_for: None }.trouble("c");
+        let kinds = |hours: i64, troubles| {
+            let clock =
+                WrongClock { node: "c".to_owned(), ahead_ms: hours * 3_600_000, than: None };
+            let view = StatusView { troubles, wrong_clocks: vec![clock], ..sample_view(1) };
+            causes(&view).iter().map(Cause::kind).collect::<Vec<_>>()
+        };
+
+        for absence in [seen_by_itself, seen_by_another] {
+            assert_eq!(kinds(-48, vec![absence.clone()]), [TroubleKind::ClockRefused]);
+            assert_eq!(kinds(1, vec![absence.clone()]), [absence.kind(), TroubleKind::Note]);
+        }
+        assert_eq!(kinds(48, Vec::new()), [TroubleKind::Note]);
+    }
+
+    #[test]
+    fn a_nearly_full_disk_explains_why_a_process_waits_for_its_guilds() {
+        let loading = Diagnosis::Loading { bot_shards: "bot shard 0".to_owned() }.trouble();
+        let mut view = StatusView { troubles: vec![loading], ..sample_view(1) };
+        view.shards[0].guilds_suspended = true;
+
+        let [only] = &causes(&view)[..] else { panic!("one cause") };
+
+        assert!(only.text.contains("a bot that starts gets no guilds"), "{}", only.text);
     }
 
     #[test]

@@ -3,15 +3,20 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    BotShardRow, CopiesView, Diagnosis, GatewayView, NodeRow, RestView, StatusView, Trouble,
+    BotShardRow, CopiesView, Diagnosis, GatewayView, NodeDiagnosis, NodeRow, RestView, StatusView,
+    Trouble, TroubleKind, list_names,
     ready::{list, list_numbers},
 };
+use apolo_base::model::WrongClock;
 
 /// If a consumer has had an event for this long, it has forgotten the event, or its handler hangs.
 pub(super) const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(60);
 
 /// How long the status shows dropped events. The owner may look only the next morning.
 const DROP_SHOWN_FOR: Duration = Duration::from_hours(24);
+
+/// A smaller error of a clock lets no certificate expire, because each is renewed while it has this much time left.
+const CLOCK_REFUSED_MIN: Duration = Duration::from_hours(8);
 
 /// All warnings about the node.
 pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
@@ -42,15 +47,11 @@ pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
             )
         })
     });
-    let clocks = view
-        .wrong_clocks
-        .iter()
-        .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
     let note = |text| Diagnosis::Note(text).trouble();
     view.troubles
         .iter()
         .cloned()
-        .chain(clocks.map(note))
+        .chain(view.wrong_clocks.iter().map(|clock| of_clock(clock, view)))
         .chain(view.gateway.iter().flat_map(of_the_gateway))
         .chain(view.rest.iter().flat_map(RestView::warnings))
         .chain(over.chain(old).chain(missed).map(note))
@@ -59,6 +60,19 @@ pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
         .chain(without_guilds(view).map(note))
         .chain(held_back(view))
         .collect()
+}
+
+/// A wrong clock is only a note, unless it explains why its node is cut off.
+fn of_clock(clock: &WrongClock, view: &StatusView) -> Trouble {
+    let is_absent = |it: &Trouble| {
+        matches!(it.kind(), TroubleKind::Lost | TroubleKind::Silent)
+            && it.node.as_ref() == Some(&clock.node)
+    };
+    let is_cut_off = view.is_alone() || view.troubles.iter().any(is_absent);
+    if is_cut_off && Duration::from_millis(clock.ahead_ms.unsigned_abs()) >= CLOCK_REFUSED_MIN {
+        return NodeDiagnosis::ClockRefused(clock).trouble(&clock.node);
+    }
+    Diagnosis::Note(format!("{clock}; set it right, for example with an NTP client")).trouble()
 }
 
 /// The reasons why events don't reach the bot's processes on the cluster's gateway.
@@ -156,7 +170,7 @@ fn flapping(view: &StatusView) -> Option<Trouble> {
 fn suspended_copies(view: &StatusView) -> Option<Trouble> {
     let found = || view.shards.iter().filter(|row| row.guilds_suspended);
     let nodes: BTreeSet<_> = found().filter_map(|row| row.node.as_deref()).collect();
-    let (shards, nodes) = (list(found())?, Vec::from_iter(nodes).join(", "));
+    let (shards, nodes) = (list(found())?, list_names(nodes.into_iter()));
     Some(Diagnosis::GuildsSuspended { nodes, shards }.trouble())
 }
 

@@ -5,7 +5,6 @@ use std::{fmt::Write as _, time::Duration};
 use serde_json::{Value, json};
 use url::{Position, Url};
 
-use super::rules::is_alone;
 use crate::api::{Cause, StatusView, TroubleKind, logs::ERROR_CHARS_MAX, notes::roughly};
 use apolo_base::model::{HealthStatus, escaped};
 
@@ -83,7 +82,7 @@ impl Notification {
             );
         }
         let _ = write!(content, "Seen from {}.", view.node.name);
-        if is_alone(view) {
+        if view.is_alone() {
             content += " If the other nodes still run, so does the bot.";
         }
         WebhookMessage { content, is_silent: matches!(self, Self::End { .. }) }

@@ -185,12 +185,7 @@ pub fn is_speaker(view: &StatusView, others: &[String]) -> bool {
     };
     let present = others.iter().chain([&view.node.name]).filter(|it| !has(it, [Lost, Silent]));
     let first = present.min_by_key(|name| (has(name, [NoGateway, NoApi]), *name));
-    is_alone(view) || first == Some(&view.node.name)
-}
-
-/// Whether the node has no quorum, or still waits for one after its restart.
-pub(super) fn is_alone(view: &StatusView) -> bool {
-    view.has_trouble(TroubleKind::NoQuorum) || view.waiting.is_some() && view.leader.is_none()
+    view.is_alone() || first == Some(&view.node.name)
 }
 
 fn topics_of(cause: &Cause) -> Vec<Topic> {

@@ -7,6 +7,7 @@ use crate::api::{CrashLoop, INVALID_BANNED, PathProblem, PathProblemKind};
 use apolo_base::model::{
     Format,
     HealthStatus::{self, Critical, Degraded, Healthy},
+    WrongClock,
 };
 
 /// What is wrong with the cluster or the bot. It becomes a [`Trouble`] of no particular node.
@@ -54,6 +55,7 @@ pub enum NodeDiagnosis<'a> {
     Silent {
         silent_for: Duration,
     },
+    ClockRefused(&'a WrongClock),
     DiskFull,
     DiskStalled {
         waited: Duration,
@@ -254,8 +256,8 @@ impl Diagnosis<'_> {
             }
             Self::GuildsSuspended { nodes, shards } => {
                 let text = format!(
-                    "the disk of {nodes} is nearly full or can't be written, so a bot that starts gets outdated guilds \
-                     of these shards: {shards}; make room or enlarge the volume"
+                    "the disk of {nodes} is nearly full or can't be written, so a bot that starts gets no guilds or \
+                     outdated ones of these shards: {shards}; make room or enlarge the volume"
                 );
                 (Kind::GuildsSuspended, Degraded, text)
             }
@@ -303,6 +305,13 @@ impl NodeDiagnosis<'_> {
             }
             Self::Silent { silent_for } => {
                 (Kind::Silent, Degraded, format!("{node} {}", silence(silent_for)))
+            }
+            Self::ClockRefused(clock) => {
+                let text = format!(
+                    "{clock}, so certificates are refused, and that node is cut off; set it right, for example with an \
+                     NTP client"
+                );
+                (Kind::ClockRefused, Degraded, text)
             }
             Self::DiskFull => {
                 let text = format!("the disk of {node} is full, so it stores nothing: make room");

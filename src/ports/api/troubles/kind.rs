@@ -17,6 +17,7 @@ pub(super) const STEP_WITHOUT_COMMAND: &str = "Its command is not found. After a
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the sentences of `Diagnosis` say what each kind means")]
 pub enum TroubleKind {
+    ClockRefused,
     Member,
     NoQuorum,
     Halt,
@@ -24,6 +25,7 @@ pub enum TroubleKind {
     NoGateway,
     DiskFull,
     DiskStalled,
+    GuildsSuspended,
     NoCommits,
     NoLeader,
     Lease,
@@ -57,7 +59,6 @@ pub enum TroubleKind {
     FewVoters,
     Flapping,
     Format,
-    GuildsSuspended,
     HistoryUnsaved,
     Leader,
     LinkDown,
@@ -144,6 +145,7 @@ impl TroubleKind {
         let (of_absence, of_bot) = (plain.topic(TopicRule::Absence), plain.topic(TopicRule::Bot));
         let of_shards = plain.topic(TopicRule::Shards).step("See `apolo shards`.");
         match self {
+            ClockRefused => of_absence.explains(&[&[Member, NoQuorum, Lost, Silent, LinkDown]]),
             Member => plain.explains(&[&[Lease, Leader, ShardsFail, Consumers], Self::NO_SHARDS]),
             NoQuorum => plain
                 .explains(&[
@@ -166,6 +168,7 @@ impl TroubleKind {
             DiskStalled => {
                 plain.explains(&[&[Store]]).step("Check that disk, and what else writes to it.")
             }
+            GuildsSuspended => plain.explains(&[&[Loading]]),
             NoCommits => plain.explains(&[&[Leader, RestAlone]]),
             NoLeader => {
                 plain.explains(&[&[Lease, Leader, RestAlone]]).step("Look for a slow disk or link.")
@@ -197,10 +200,11 @@ impl TroubleKind {
             BotAwaited | Loading | Unconnected => of_bot,
             Behind | BotDisplaced | Bypassed | ClientSlow | CopiedData | DeployFailed | Disk
             | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters | Flapping | Format
-            | GuildsSuspended | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log
-            | NewRelease | NewSessions | Note | OpenPort | Paused | PayloadSkipped | RestAlone
-            | RestBanned | RestInvalid | ResumeRefused | SameName | SmallBuffer | Starved
-            | Store | WebhookFails | Unknown => plain,
+            | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log | NewRelease | NewSessions
+            | Note | OpenPort | Paused | PayloadSkipped | RestAlone | RestBanned | RestInvalid
+            | ResumeRefused | SameName | SmallBuffer | Starved | Store | WebhookFails | Unknown => {
+                plain
+            }
         }
     }
 

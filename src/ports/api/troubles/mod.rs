@@ -83,6 +83,11 @@ impl StatusView {
         self.has_trouble(TroubleKind::NoQuorum) || self.has_trouble(TroubleKind::NoLeader)
     }
 
+    /// Whether this node has no quorum, or still waits for one after its restart.
+    pub(super) fn is_alone(&self) -> bool {
+        self.has_trouble(TroubleKind::NoQuorum) || self.waiting.is_some() && self.leader.is_none()
+    }
+
     /// Whether one of its `troubles` has this kind.
     pub fn has_trouble(&self, kind: TroubleKind) -> bool {
         self.troubles.iter().any(|trouble| trouble.kind() == kind)
