@@ -2,7 +2,11 @@
 //!
 //! The shards speak TLS, so they use the loopback bridge as they do with Discord.
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use apolo::{
     GuildId, ShardTotal,
@@ -51,6 +55,8 @@ const RESIDENT_MB_MAX: f64 = 116.0;
 
 /// A build's nodes, and their bot.
 struct Contender {
+    /// Its part of a figure's name, which is empty for this build.
+    build: String,
     cluster: Cluster,
     bot: Child,
 }
@@ -63,18 +69,16 @@ struct Usage {
     packets: f64,
 }
 
-/// With `beside`, that program and this build take turns.
-pub(crate) fn measure(
-    report: &mut Report,
-    rounds: u32,
-    beside: Option<&Path>,
-) -> Result<(), Failure> {
+/// The programs in `beside` and this build take turns.
+pub(crate) fn measure(report: &mut Report, rounds: u32, beside: &[PathBuf]) -> Result<(), Failure> {
     eprintln!("the nodes of a discord.js bot with {GUILDS} guilds, {rounds} rounds");
     Runtime::new()?.block_on(async {
         for (nodes, rates) in LOADS {
-            let mut contenders = Vec::new();
-            for program in [Path::new(PROGRAM)].into_iter().chain(beside) {
-                contenders.push(Contender::start(program, nodes).await?);
+            let mut contenders =
+                vec![Contender::start(Path::new(PROGRAM), String::new(), nodes).await?];
+            for program in beside {
+                let build = format!(", {}", program.display());
+                contenders.push(Contender::start(program, build, nodes).await?);
             }
             // The first moves of shards, and the copies for their standbys, are no part of the cost.
             sleep(if nodes > 1 { BALANCES_WITHIN } else { SETTLES_FOR }).await;
@@ -99,9 +103,7 @@ async fn compare(
         }
     }
     let load = format!("nodes: {}, events: {rate}/s", contenders[0].cluster.nodes.count());
-    for ((Contender { cluster, .. }, usages), build) in
-        contenders.iter().zip(&usages).zip(["", ", the other build"])
-    {
+    for (Contender { build, cluster, .. }, usages) in contenders.iter().zip(&usages) {
         let name = |what| format!("{load}{build}, {what}");
         let each = |figure: fn(&Usage) -> f64| usages.iter().map(figure).collect::<Vec<_>>();
         report.add(name("all nodes"), "% of a core", None, each(|it| it.node_seconds * 100.0));
@@ -122,11 +124,11 @@ async fn compare(
         let resident = resident.collect::<Result<_, Failure>>()?;
         report.add(name("resident"), "MB", Some(Goal::AtMost(RESIDENT_MB_MAX)), resident);
     }
-    if let [own, other] = &usages[..] {
+    for (Contender { build, .. }, other) in contenders.iter().zip(&usages).skip(1) {
         let ratios =
-            own.iter().zip(other).map(|(own, other)| own.node_seconds / other.node_seconds);
+            usages[0].iter().zip(other).map(|(own, other)| own.node_seconds / other.node_seconds);
         report.add(
-            format!("{load}, processor, to the other build's"),
+            format!("{load}{build}, this build's processor time to its"),
             "ratio",
             None,
             ratios.collect(),
@@ -136,7 +138,7 @@ async fn compare(
 }
 
 impl Contender {
-    async fn start(program: &Path, nodes: usize) -> Result<Self, Failure> {
+    async fn start(program: &Path, build: String, nodes: usize) -> Result<Self, Failure> {
         let options = Options {
             guilds: GUILDS,
             recommended_shards: ShardTotal::new(SHARDS)?,
@@ -155,7 +157,7 @@ impl Contender {
         let intents = format!("--intents={INTENTS}");
         let cluster =
             Cluster::start_program(program, simulator, nodes, SHARDS as usize, &[&intents]).await?;
-        Ok(Self { bot: start_bot(&cluster).await?, cluster })
+        Ok(Self { build, bot: start_bot(&cluster).await?, cluster })
     }
 
     async fn round(&self, rate: u32) -> Result<Usage, Failure> {

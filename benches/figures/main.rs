@@ -70,9 +70,9 @@ struct Options {
     /// The guilds of `million-guilds`, and at most 10,000 for `member-lists`.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     guilds: u32,
-    /// Another build of `apolo`, which takes turns with this one in `cost`.
+    /// Another build of `apolo`, which takes turns with this one in `cost`. Repeat it for more builds.
     #[arg(long, value_name = "PROGRAM")]
-    beside: Option<PathBuf>,
+    beside: Vec<PathBuf>,
     /// Writes the figures to this file, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -193,7 +193,7 @@ impl Group {
             Self::Libraries => libraries::measure(report, rounds),
             Self::Gateway => gateway::measure(report, rounds),
             Self::Quiet => quiet::measure(report, rounds),
-            Self::Cost => cost::measure(report, rounds, options.beside.as_deref()),
+            Self::Cost => cost::measure(report, rounds, &options.beside),
             Self::CopyWrites => copy_writes::measure(report),
             Self::MemberLists => member_lists::measure(report, options.guilds),
             Self::AgedGuilds => copy_writes::read_aged(report, rounds),
