@@ -17,11 +17,18 @@ const DOUBTED_FOR: Duration = Duration::from_secs(3);
 pub(super) struct BotAbsence {
     alive_at: Option<Instant>,
     is_away: bool,
+    last_failover: Option<Epoch>,
     /// When the last absence ended, and how long it was.
     pub(super) last: Option<(Instant, Duration)>,
 }
 
 impl BotAbsence {
+    /// Takes the result of [`last_failover`]. A small bot can be lost and back between two rounds.
+    pub(super) fn observe_failover(&mut self, claim: Option<Epoch>) {
+        self.is_away |= claim > self.last_failover;
+        self.last_failover = self.last_failover.max(claim);
+    }
+
     /// `silence` is that of [`bot_silence`].
     pub(super) fn observe(&mut self, silence: Option<Duration>, now: Instant) {
         let was_away = std::mem::replace(&mut self.is_away, silence.is_none());
@@ -60,6 +67,11 @@ pub(super) fn claim_statuses(state: &State) -> Vec<(Epoch, ClaimStatus)> {
     state.claims().held().map(|claim| (claim.epoch, claim.status)).collect()
 }
 
+/// The newest claim that has replaced one of a lost node.
+pub(super) fn last_failover(state: &State) -> Option<Epoch> {
+    state.claims().held().filter(|claim| claim.follows_loss).map(|claim| claim.epoch).max()
+}
+
 /// The age of the bot's last sign of life. `None` while one of its shards gets no events.
 pub(super) fn bot_silence(state: &State, nodes: &[ObservedNode]) -> Option<Duration> {
     let claims = state.claims();
@@ -95,6 +107,23 @@ mod tests {
         });
 
         assert_eq!(spans, [None, None, None, None, Some(11), Some(11)]);
+    }
+
+    #[test]
+    fn a_failover_between_two_rounds_counts_once() {
+        let (mut absence, start) = (BotAbsence::default(), Instant::now());
+        let claim = Some(Epoch { generation: 1, index: LogIndex(7) });
+
+        let spans = [(5, 0, None), (7, 2, None), (8, 0, claim), (9, 0, claim)].map(
+            |(at, silence, claim)| {
+                absence.observe_failover(claim);
+                absence
+                    .observe(Some(Duration::from_secs(silence)), start + Duration::from_secs(at));
+                absence.last.map(|(_, span)| span.as_secs())
+            },
+        );
+
+        assert_eq!(spans, [None, None, Some(3), Some(3)]);
     }
 
     /// Whether a process is shown in each of some seconds, each with a claim's number and status.

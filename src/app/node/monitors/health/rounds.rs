@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     HealthCursor, HealthMonitor,
-    absence::{bot_silence, claim_statuses},
+    absence::{bot_silence, claim_statuses, last_failover},
     commands::CommandHistory,
     troubles::{ABSENT_FROM, ObservedCluster, ObservedNode, SILENT_FROM},
 };
@@ -184,6 +184,7 @@ impl HealthRounds {
         let state = self.state();
         let nodes = self.observe_nodes(&state, now);
         let (reach, has_lease) = (self.raft.reach(), self.lease.holds());
+        self.monitor.known().absence.observe_failover(last_failover(&state));
         self.monitor.known().absence.observe(bot_silence(&state, &nodes), now);
         let leadership = *self.raft.leadership().borrow();
         let has_leader = match leadership {
