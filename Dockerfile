@@ -19,15 +19,17 @@ FROM ${RUST_IMAGE} AS build
 WORKDIR /src
 # The image keeps the symbols, so that its backtraces name functions.
 ENV CARGO_TARGET_DIR=/target CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_STRIP=debuginfo
+# `dist` gives a faster program, but its build needs more time and memory. A bot's own manifest may not have it.
+ARG PROFILE=release
 COPY --from=manifests /src .
 # Before BOT_DIR is known, so that apolo's image and every bot's share it.
-RUN if [ -f Cargo.toml ]; then cargo build --release --locked; fi
+RUN if [ -f Cargo.toml ]; then cargo build --profile "$PROFILE" --locked; fi
 
 # The folder of the package to build, and the binary's name in it.
 ARG BOT_DIR=.
 ARG BIN=
 # What stands in for sources goes, lest it stay where there are none.
-RUN cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" && find . -name '*.rs' -delete
+RUN cargo build --profile "$PROFILE" --locked --manifest-path "$BOT_DIR/Cargo.toml" && find . -name '*.rs' -delete
 COPY . .
 # The context has no .git. To have nodes show their commit: --build-arg APOLO_COMMIT="$(git rev-parse HEAD)".
 ARG APOLO_COMMIT=
@@ -36,12 +38,12 @@ ARG APOLO_COMMIT=
 RUN find . -type f -exec touch {} + && \
     bin=${BIN:-$(sed -n '0,/^name *= *"\(.*\)"/s//\1/p' "$BOT_DIR/Cargo.toml")} && \
     if [ "$bin" = apolo ]; then \
-        cargo rustc --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin apolo -- -C target-feature=+crt-static; \
+        cargo rustc --profile "$PROFILE" --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin apolo -- -C target-feature=+crt-static; \
     else \
-        cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin "$bin"; \
+        cargo build --profile "$PROFILE" --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin "$bin"; \
     fi && \
     mkdir -p /image/usr/local/bin /image/var/lib/apolo && \
-    cp "/target/release/$bin" /image/usr/local/bin/apolo
+    cp "/target/$PROFILE/$bin" /image/usr/local/bin/apolo
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /image/usr /usr

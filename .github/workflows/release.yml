@@ -40,22 +40,22 @@ jobs:
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
           docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
-            cargo build --release --locked --bin apolo
+            cargo build --profile dist --locked --bin apolo
       - name: Build on Alpine, which links musl statically
         if: matrix.musl
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
           docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-alpine" \
-            sh -ec 'apk add build-base; cargo build --release --locked --bin apolo'
+            sh -ec 'apk add build-base; cargo build --profile dist --locked --bin apolo'
       - name: Build
         if: runner.os == 'macOS'
         run: |
           rustup toolchain install
-          cargo build --release --locked --bin apolo
+          cargo build --profile dist --locked --bin apolo
       - name: Compare the tag with the version
         if: github.ref_type == 'tag'
-        run: test "$(target/release/apolo --version)" = "apolo ${GITHUB_REF_NAME#v}"
-      - run: deploy/packages target/release/apolo dist
+        run: test "$(target/dist/apolo --version)" = "apolo ${GITHUB_REF_NAME#v}"
+      - run: deploy/packages target/dist/apolo dist
       - name: Allow the test its network namespaces
         if: runner.os == 'Linux'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
@@ -106,7 +106,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
-      - run: docker build --build-arg APOLO_COMMIT="$GITHUB_SHA" --tag apolo:dev .
+      - run: docker build --build-arg PROFILE=dist --build-arg APOLO_COMMIT="$GITHUB_SHA" --tag apolo:dev .
       - run: deploy/image/test apolo:dev
       - name: Save it under its version
         run: |
