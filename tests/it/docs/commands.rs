@@ -13,7 +13,7 @@ const OTHERS: &[(&[&str], &str)] = &[
     (&["docker", "deploy/image/build", "deploy/image/test"], "deploy/image/test needs Docker"),
     (&["kubectl", "helm", "openssl", "base64", "sed"], "deploy/kubernetes/check reads them"),
     (&["install", "systemd-sysusers", "systemctl", "chown", "nano"], "they change the machine"),
-    (&["git", "scp", "ssh", "pm2"], "they need the bot's own machines"),
+    (&["git", "scp", "ssh", "pm2", "rm"], "they need the bot's own machines"),
     (&["deploy/tarball", "vector", "sudo"], "they need a release build, or Vector"),
     (&["deploy/packages", "deploy/packaging/test", "npx"], "`.ci/run` tests the packages"),
     (&["mkdir", "mv", "kill", "first=$!"], "tests/system/tutorial.rs runs them"),
