@@ -308,8 +308,8 @@ impl NodeDiagnosis<'_> {
             }
             Self::ClockRefused(clock) => {
                 let text = format!(
-                    "{clock}, so certificates are refused, and that node is cut off; set it right, for example with an \
-                     NTP client"
+                    "{clock}; set it right, for example with an NTP client: until then, certificates are refused, and \
+                     that node is cut off"
                 );
                 (Kind::ClockRefused, Degraded, text)
             }
