@@ -163,7 +163,7 @@ enum Group {
     /// From a crash or a lost machine until a sharded discord.py or discord.js bot serves all its guilds again (needs what
     /// `.ci/run` installs in `tests/libraries`).
     Comeback,
-    /// What the users of that discord.js bot feel in a deploy, a crash and four other troubles, beside the bot alone (needs
+    /// What the users of that discord.js bot feel in a deploy, a crash and five other troubles, beside the bot alone (needs
     /// the same).
     Users,
     /// Latency and rate of commits with 1, 64 and 256 writers, three nodes beside three etcds (needs `etcd` 3.4).

@@ -6,7 +6,7 @@
 mod notes;
 mod setup;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use apolo::{
     GuildId, ShardTotal, UnixMillis,
@@ -44,6 +44,9 @@ const USED_BEFORE: Duration = Duration::from_secs(3);
 /// How long a bot that has caught up may take for a message.
 const HANDLED_WITHIN: Duration = Duration::from_secs(1);
 
+/// How long Discord waits for the answer to a command.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+
 /// The time limit for a bot to handle messages again, once it has been mended.
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -51,13 +54,14 @@ const PATIENCE: Duration = Duration::from_secs(300);
 #[derive(Default)]
 struct Sent {
     messages: Vec<String>,
-    commands: Vec<u64>,
+    /// With the time at which each was sent.
+    commands: BTreeMap<u64, UnixMillis>,
 }
 
 /// What users have got in one trouble.
 struct Felt {
     answered_percent: f64,
-    /// Within Discord's 3 s, and so without a note.
+    /// Those whose handler has run within [`ANSWERED_WITHIN`]. It answers at once.
     in_time_percent: f64,
     lost_messages: usize,
     repeated_handlers: usize,
@@ -121,16 +125,15 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     is_served(setup).await?;
 
     let notes = Notes::read(setup.notes())?;
-    // The answer to a held command comes after its note.
-    let place_of_answer =
-        |id: &u64| discord.seen(*id)?.iter().position(|it| it["content"] == "pong");
-    let places: Vec<usize> = sent.commands.iter().filter_map(place_of_answer).collect();
+    let has_answer = |id| discord.seen(id).iter().flatten().any(|it| it["content"] == "pong");
+    let answered = sent.commands.iter().filter(|(id, _)| has_answer(**id));
+    let delays: Vec<Duration> = answered.filter_map(|(id, at)| notes.delay(*id, *at)).collect();
     let percent = |count: usize| 100.0 * count as f64 / sent.commands.len() as f64;
     let messages = || before.messages.iter().chain(&sent.messages);
-    let commands = before.commands.iter().chain(&sent.commands).map(u64::to_string);
+    let commands = before.commands.keys().chain(sent.commands.keys()).map(u64::to_string);
     Ok(Felt {
-        answered_percent: percent(places.len()),
-        in_time_percent: percent(places.iter().filter(|it| **it == 0).count()),
+        answered_percent: percent(delays.len()),
+        in_time_percent: percent(delays.iter().filter(|it| **it <= ANSWERED_WITHIN).count()),
         lost_messages: messages().filter(|id| notes.runs(id) == 0).count(),
         repeated_handlers: messages()
             .cloned()
@@ -156,7 +159,9 @@ async fn use_bot(discord: &Simulator, time: Duration) -> Result<Sent, Failure> {
             let message: Value = serde_json::from_str(&message.data)?;
             sent.messages.extend(message["id"].as_str().map(str::to_owned));
         }
-        sent.commands.extend(discord.interact(guild, user, &command, None));
+        if let Ok(id) = discord.interact(guild, user, &command, None) {
+            sent.commands.insert(id, UnixMillis::now());
+        }
     }
     Ok(sent)
 }

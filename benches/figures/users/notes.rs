@@ -8,8 +8,8 @@ use crate::Failure;
 
 #[derive(Default)]
 pub(super) struct Notes {
-    /// How often a handler has run for each message and command.
-    runs: BTreeMap<String, usize>,
+    /// When a handler has run for each message and command.
+    runs: BTreeMap<String, Vec<u64>>,
     /// When the handlers of messages have run.
     times: Vec<u64>,
     /// The process that has run the last one, and its node.
@@ -24,9 +24,10 @@ impl Notes {
             let [kind, id, at, process, node] = line.split(' ').collect::<Vec<_>>()[..] else {
                 continue;
             };
-            *notes.runs.entry(id.to_owned()).or_default() += 1;
+            let at = at.parse()?;
+            notes.runs.entry(id.to_owned()).or_default().push(at);
             if kind == "message" {
-                notes.times.push(at.parse()?);
+                notes.times.push(at);
                 notes.last = Some((process.parse()?, node.to_owned()));
             }
         }
@@ -35,7 +36,13 @@ impl Notes {
     }
 
     pub(super) fn runs(&self, id: &str) -> usize {
-        self.runs.get(id).copied().unwrap_or_default()
+        self.runs.get(id).map_or(0, Vec::len)
+    }
+
+    /// How long after it was sent a command's handler has run for the last time.
+    pub(super) fn delay(&self, command: u64, sent_at: UnixMillis) -> Option<Duration> {
+        let at = self.runs.get(&command.to_string())?.last()?;
+        Some(Duration::from_millis(at.saturating_sub(sent_at.0)))
     }
 
     /// The longest part of this time in which no message was handled.
