@@ -140,18 +140,36 @@ fn a_unit_has_the_whole_line_and_no_secret() {
     assert_eq!((refused.status.code(), &*stdout(&refused)), (Some(64), ""));
 }
 
+/// What `apolo startup` says in `folder`, if the shell names the file `name` there for the token.
+fn startup_with_token_file(folder: &Path, name: &str, token: &str) -> String {
+    std::fs::write(folder.join(name), token).expect("a file");
+    let mut startup = Command::new(env!("CARGO_BIN_EXE_apolo"));
+    startup.args(["startup", "run", "--", "sh"]).current_dir(folder);
+    startup.env_clear().env("DISCORD_TOKEN_FILE", name);
+    stderr(&startup.output().expect("it was built for this test"))
+}
+
 #[test]
 fn the_advice_for_a_unit_keeps_a_token_in_its_own_file() {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = folder.path().join("discord-token");
-    std::fs::write(&file, "a.token.of-the-bot").expect("a file");
-    let file = file.to_str().expect("a path in UTF-8");
+    let path = folder.path().canonicalize().expect("it exists");
 
-    let output = apolo(&["startup", "run", "--", "sh"], &[("DISCORD_TOKEN_FILE", file)]);
+    let said = startup_with_token_file(&path, "my token", "a.token.of-the-bot");
 
-    let said = stderr(&output);
-    assert!(said.contains(&format!("Environment=DISCORD_TOKEN_FILE={file}")), "{said}");
-    assert!(!said.contains("into .env"), "{said}");
+    let line = format!("Environment=\"DISCORD_TOKEN_FILE={}/my token\"", path.display());
+    assert!(said.contains(&line) && !said.contains("into .env"), "{said}");
+}
+
+#[test]
+fn a_unit_needs_no_token_file_if_dot_env_has_the_same_token() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    std::fs::write(folder.path().join(".env"), "TOKEN=a.token.of-the-bot").expect("a file");
+
+    let same = startup_with_token_file(folder.path(), "token", "a.token.of-the-bot\n");
+    let other = startup_with_token_file(folder.path(), "token", "another.token.of-it\n");
+
+    assert!(!same.contains("DISCORD_TOKEN_FILE"), "{same}");
+    assert!(other.contains("Environment=DISCORD_TOKEN_FILE="), "{other}");
 }
 
 #[test]

@@ -31,7 +31,7 @@ use apolo_base::config::{
 };
 use apolo_base::model::{Token, escaped_lines};
 use places::Places;
-use unit::{Unit, is_plain};
+use unit::{Unit, is_plain, quoted};
 
 const EXAMPLE: &str = "For example: apolo startup run -- npm start";
 
@@ -71,8 +71,11 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
     let in_shell =
         config.token.clone().or_else(|| dot_env::token(Path::new(".env"), &environment).ok());
     let bot_program = command.first().map(String::as_str);
+    let is_written = in_shell.as_ref().map(Token::expose) == written.as_ref().map(Token::expose);
     let about_token = match config.origin("DISCORD_TOKEN") {
-        Origin::SecretFile { variable, path } => Some(token_file_warning(&variable, &path)),
+        Origin::SecretFile { variable, path } if !is_written => {
+            Some(token_file_warning(&variable, &path))
+        }
         _ => token_warning(in_shell, written.as_ref()),
     };
     let warnings = about_token
@@ -143,9 +146,9 @@ fn token_warning(in_shell: Option<Token>, written: Option<&Token>) -> Option<Str
 /// A bot whose token is in a file of its own may refuse an unknown key in `.env`.
 fn token_file_warning(variable: &str, file: &Path) -> String {
     let file = path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    let setting = quoted(&format!("{variable}={}", file.display()));
     format!(
-        "the service will not see {variable} from this shell: add `Environment={variable}={}` with `systemctl edit`",
-        file.display()
+        "the service will not see {variable} from this shell: add `Environment={setting}` with `systemctl edit`"
     )
 }
 

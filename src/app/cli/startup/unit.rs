@@ -78,7 +78,8 @@ pub(super) fn is_plain(word: &str) -> bool {
         && word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=:,@+".contains(it))
 }
 
-fn quoted(word: &str) -> String {
+/// A word as a unit file needs it.
+pub(super) fn quoted(word: &str) -> String {
     if is_plain(word) {
         return word.to_owned();
     }
