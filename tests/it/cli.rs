@@ -157,19 +157,21 @@ fn the_advice_for_a_unit_keeps_a_token_in_its_own_file() {
     let said = startup_with_token_file(&path, "my token", "a.token.of-the-bot");
 
     let line = format!("Environment=\"DISCORD_TOKEN_FILE={}/my token\"", path.display());
-    assert!(said.contains(&line) && !said.contains("into .env"), "{said}");
+    for part in ["[Service]", &line, "systemctl edit apolo-"] {
+        assert!(said.contains(part) && !said.contains("into .env"), "{part} in {said}");
+    }
 }
 
 #[test]
-fn a_unit_needs_no_token_file_if_dot_env_has_the_same_token() {
+fn the_advice_for_a_token_file_says_if_dot_env_has_another_token() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(folder.path().join(".env"), "TOKEN=a.token.of-the-bot").expect("a file");
 
     let same = startup_with_token_file(folder.path(), "token", "a.token.of-the-bot\n");
     let other = startup_with_token_file(folder.path(), "token", "another.token.of-it\n");
 
-    assert!(!same.contains("DISCORD_TOKEN_FILE"), "{same}");
-    assert!(other.contains("Environment=DISCORD_TOKEN_FILE="), "{other}");
+    assert!(same.contains("DISCORD_TOKEN_FILE") && !same.contains("other token"), "{same}");
+    assert!(other.contains("would use the other token in .env"), "{other}");
 }
 
 #[test]

@@ -71,12 +71,13 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
     let in_shell =
         config.token.clone().or_else(|| dot_env::token(Path::new(".env"), &environment).ok());
     let bot_program = command.first().map(String::as_str);
-    let is_written = in_shell.as_ref().map(Token::expose) == written.as_ref().map(Token::expose);
+    let name = unit.name(|name| fs::read_to_string(format!("{UNITS}/{name}.service")).ok());
     let about_token = match config.origin("DISCORD_TOKEN") {
-        Origin::SecretFile { variable, path } if !is_written => {
-            Some(token_file_warning(&variable, &path))
+        Origin::SecretFile { variable, path } => {
+            let has_other_token = differ(in_shell.as_ref(), written.as_ref());
+            Some(token_file_warning(&variable, &path, &name, has_other_token))
         }
-        _ => token_warning(in_shell, written.as_ref()),
+        _ => token_warning(in_shell.as_ref(), written.as_ref()),
     };
     let warnings = about_token
         .into_iter()
@@ -87,7 +88,7 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
     if geteuid().is_root() && environment.raw("SUDO_USER").is_some() {
         warn("the bot would run as root; for your own user and PATH, leave out sudo");
     }
-    let _ = io::stderr().write_all(escaped_lines(&instructions(&unit)).as_bytes());
+    let _ = io::stderr().write_all(escaped_lines(&instructions(&name)).as_bytes());
     Ok(())
 }
 
@@ -129,9 +130,14 @@ fn text_of(what: &str, path: io::Result<PathBuf>) -> Result<String, CommandFailu
     })
 }
 
-fn token_warning(in_shell: Option<Token>, written: Option<&Token>) -> Option<String> {
+/// Whether there are two tokens, and they are not the same.
+fn differ(one: Option<&Token>, other: Option<&Token>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one.expose() != other.expose())
+}
+
+fn token_warning(in_shell: Option<&Token>, written: Option<&Token>) -> Option<String> {
     let problem = match (in_shell, written) {
-        (Some(one), Some(other)) if one.expose() != other.expose() => {
+        _ if differ(in_shell, written) => {
             "this shell has another token than .env, and the service will use that of .env"
         }
         (Some(_), None) => {
@@ -143,12 +149,14 @@ fn token_warning(in_shell: Option<Token>, written: Option<&Token>) -> Option<Str
     Some(problem.to_owned())
 }
 
-/// A bot whose token is in a file of its own may refuse an unknown key in `.env`.
-fn token_file_warning(variable: &str, file: &Path) -> String {
+/// A bot whose token is in a file of its own may refuse an unknown key in `.env`, or read the variable itself.
+fn token_file_warning(variable: &str, file: &Path, service: &str, has_other_token: bool) -> String {
     let file = path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let setting = quoted(&format!("{variable}={}", file.display()));
+    let harm = if has_other_token { ", and would use the other token in .env" } else { "" };
     format!(
-        "the service will not see {variable} from this shell: add `Environment={setting}` with `systemctl edit`"
+        "the service will not see {variable} from this shell{harm}: before you start it, add the lines `[Service]` and \
+         `Environment={setting}` with `systemctl edit {service}`"
     )
 }
 
@@ -175,8 +183,7 @@ fn path_warning(program: &str, unit: &Unit) -> Option<String> {
     Some(format!("the service will not find {program}: run this in a shell that can start the bot"))
 }
 
-fn instructions(unit: &Unit) -> String {
-    let name = unit.name(|name| fs::read_to_string(format!("{UNITS}/{name}.service")).ok());
+fn instructions(name: &str) -> String {
     let sudo = if geteuid().is_root() { "" } else { "sudo " };
     let quoted = |word: String| {
         if is_plain(&word) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
