@@ -358,7 +358,8 @@ fn can_move(state: &State, me: NodeId) -> bool {
         && has_other_host(state, me)
 }
 
-fn has_other_host(state: &State, me: NodeId) -> bool {
+/// Whether another node could run the bot now.
+pub(super) fn has_other_host(state: &State, me: NodeId) -> bool {
     state.staying_hosts().any(|(id, node)| id != me && node.takes_shards())
 }
 

@@ -4,6 +4,7 @@ use super::{
     changes::{find, name_of, no_outcome},
     findings::FileNames,
 };
+use crate::node::copies::has_other_host;
 use apolo_base::model::{Format, NodeId};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::copies::{
@@ -125,8 +126,6 @@ pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String>
         let files = files_on(state, node, FileNames::Shown);
         return Ok(format!("; the bot stays there because of {files}: to move it, {HOW_TO_MOVE}"));
     }
-    let mut others = state.nodes().keys().filter(|other| **other != node);
-    let is_only_host = others.all(|other| state.offer_of(*other).is_none());
     match state.findings_of(node) {
         Some(findings) if has_copy && findings.keeps_copies => match &findings.data_file {
             Some(file) => Err(format!(
@@ -134,10 +133,10 @@ pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String>
                  update all nodes, so that the cluster has data format 13",
                 name_of(state, node)
             )),
-            None if is_only_host => {
-                Ok("; the bot stays there, because no other node has its command".to_owned())
+            None if has_other_host(state, node) => {
+                Ok("; the bot moves too, and its files stay behind".to_owned())
             }
-            None => Ok("; the bot moves too, and its files stay behind".to_owned()),
+            None => Ok("; the bot stays there until another node can run it, and then moves without its files".to_owned()),
         },
         _ => Ok(String::new()),
     }
@@ -309,18 +308,25 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_promises_no_move_if_no_other_node_has_the_command() {
-        let mut hosts = Hosts::new(0, false);
-        hosts.start_on(1);
-        hosts.describe(1, HostFindings { keeps_copies: true, ..Default::default() });
+    fn a_drain_promises_no_move_while_no_other_node_can_run_the_bot() {
+        // A node that has started again no longer offers to run the bot.
+        let lacks_command = |hosts: &mut Hosts, node| hosts.boot(node);
+        let is_drained = |hosts: &mut Hosts, node| {
+            hosts.apply(Command::DrainNode { node: NodeId(node), wanted: true });
+        };
+        for rule_out in [lacks_command, is_drained, Hosts::lose] {
+            let mut hosts = Hosts::new(0, false);
+            hosts.start_on(1);
+            hosts.describe(1, HostFindings { keeps_copies: true, ..Default::default() });
 
-        // They start again without offering to run the bot.
-        hosts.boot(2);
-        hosts.boot(3);
+            rule_out(&mut hosts, 2);
+            rule_out(&mut hosts, 3);
 
-        assert!(
-            after_drain(&hosts.0, NodeId(1)).unwrap().contains("no other node has its command")
-        );
+            assert_eq!(
+                after_drain(&hosts.0, NodeId(1)).unwrap(),
+                "; the bot stays there until another node can run it, and then moves without its files"
+            );
+        }
     }
 
     #[test]
