@@ -4,10 +4,13 @@ use std::fmt;
 
 use apolo::{
     http::StatusView,
-    simulator::{ConnectionTruth, ShardTruth, Truth},
+    simulator::{ConnectionTruth, ResumeTruth, SessionTruth, ShardTruth, Truth},
 };
 
 use crate::kills::Audit;
+
+/// Enough for the shards of one node, and few enough to read.
+const REFUSALS_SHOWN: usize = 10;
 
 /// The guilds and members of all shards, as the cluster has counted them and as the simulator knows them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -47,6 +50,8 @@ pub struct Account {
     pub identifies: u64,
     /// The number of RESUMEs that were accepted, and that were refused.
     pub resumes: (u64, u64),
+    /// What the simulator says of the first refused RESUMEs.
+    refusals: Vec<String>,
     /// The number of pairs of connections that had the same shard at the same time.
     pub overlaps: usize,
     /// The connections of the first of these pairs.
@@ -69,6 +74,7 @@ impl Account {
             audit,
             identifies: truth.identifies_accepted + truth.identifies_refused,
             resumes: (truth.resumes_accepted, truth.resumes_refused),
+            refusals: refusals(truth),
             overlaps: overlaps.len(),
             has_paused_owners: false,
             first_overlap: truth.connections.iter().filter(|it| is_first(it.id)).cloned().collect(),
@@ -99,6 +105,22 @@ impl Account {
     }
 }
 
+/// The numbers show whether a heartbeat has freed the events that a RESUME needed, or whether the buffer was too small.
+fn refusals(truth: &Truth) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ResumeTruth { at_ms, session, from, outcome, .. } in &truth.resumes {
+        let session = truth.sessions.iter().find(|known| known.id == *session);
+        if let (Err(reason), Some(SessionTruth { shard, heartbeat, last, .. })) = (outcome, session)
+        {
+            lines.push(format!(
+                "shard {shard} at {at_ms} ms, after event {from} of {last}, last heartbeat {heartbeat}: {reason}"
+            ));
+        }
+    }
+    lines.truncate(REFUSALS_SHOWN);
+    lines
+}
+
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Audit { sent, handled, lost, told, twice, unmarked, .. } = self.audit;
@@ -113,6 +135,9 @@ impl fmt::Display for Account {
         }
         writeln!(f, "identifies         {} for {} shards", self.identifies, self.shards)?;
         writeln!(f, "resumes            {} accepted, {} refused", self.resumes.0, self.resumes.1)?;
+        for refusal in &self.refusals {
+            writeln!(f, "  {refusal}")?;
+        }
         if let Some(Totals { guilds, members, wrong }) = self.totals {
             writeln!(f, "guilds             {} counted, {} in truth", guilds.0, guilds.1)?;
             writeln!(f, "members            {} counted, {} in truth", members.0, members.1)?;
