@@ -4,7 +4,7 @@ use super::{
     changes::{find, name_of, no_outcome},
     findings::FileNames,
 };
-use crate::node::copies::has_other_host;
+use crate::app::node::copies::has_other_host;
 use apolo_base::model::{Format, NodeId};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::copies::{
@@ -117,6 +117,15 @@ pub(super) fn split(state: &State, names: FileNames) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Whether the bot must not move, but the cluster does not know its node. That happens if the node of a stopped bot is lost
+/// in the restart that gives it `--bot-moves never`. A plain `apolo start` would then choose any node.
+pub(in crate::app::node) fn lacks_node(state: &State) -> bool {
+    let copies = state.copies();
+    let is_unplaced = copies.placed.is_empty() && home(state).is_none();
+    let has_choice = state.nodes().len() > 1 && copies.wanted().count() == 1;
+    is_unplaced && has_choice && state.nodes().keys().any(|node| state.keeps_copies(*node))
 }
 
 /// What a drain of this node means for the bot, as the end of a sentence. The error refuses the drain.
@@ -327,6 +336,18 @@ mod tests {
                 "; the bot stays there until another node can run it, and then moves without its files"
             );
         }
+    }
+
+    #[test]
+    fn a_start_must_name_the_node_only_if_the_bot_must_not_move_and_has_no_place() {
+        let mut hosts = Hosts::new(0, false);
+        assert!(!lacks_node(&hosts.0));
+
+        hosts.describe(2, HostFindings { keeps_copies: true, ..Default::default() });
+        assert!(lacks_node(&hosts.0));
+
+        hosts.start_on(2);
+        assert!(!lacks_node(&hosts.0));
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub enum Diagnosis<'a> {
     Log { dropped_lines: u64 },
 
     BotStopped,
+    BotStoppedWithoutNode,
     NoBot { waits_for_host: bool, starts_bot: bool },
     AwaitsData { node: &'a str },
     BotCrashes(&'a CrashLoop),
@@ -193,6 +194,11 @@ impl Diagnosis<'_> {
             }
             Self::BotStopped => {
                 let text = "the bot is stopped, and its events wait: run `apolo start`";
+                (Kind::BotStopped, Degraded, text.to_owned())
+            }
+            Self::BotStoppedWithoutNode => {
+                let text = "the bot is stopped, and its events wait: run `apolo start --on NODE` with the node that has \
+                            its data, because the cluster does not know that node";
                 (Kind::BotStopped, Degraded, text.to_owned())
             }
             Self::NoBot { waits_for_host, starts_bot } => {

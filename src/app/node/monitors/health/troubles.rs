@@ -50,6 +50,8 @@ pub(super) struct ObservedCluster {
     pub(super) starts_bot: bool,
     /// Whether the operator has stopped the bot.
     pub(super) is_stopped: bool,
+    /// Whether a start must name the bot's node.
+    pub(super) lacks_node: bool,
     /// Whether a copy waits for its machine.
     pub(super) waits_for_host: bool,
     /// The name of that machine's node, if the copy waits for its data.
@@ -98,8 +100,11 @@ impl ObservedCluster {
         };
         let bot = (self.botless_for >= ABSENT_FROM).then_some(absence);
         let fall = self.fall.as_deref().map(|sentence| Diagnosis::Commands { sentence });
-        let (bot, fall) =
-            if self.is_stopped { (Some(Diagnosis::BotStopped), None) } else { (bot, fall) };
+        let (bot, fall) = match (self.is_stopped, self.lacks_node) {
+            (true, true) => (Some(Diagnosis::BotStoppedWithoutNode), None),
+            (true, false) => (Some(Diagnosis::BotStopped), None),
+            (false, _) => (bot, fall),
+        };
         let whole = [self.of_the_voters(), self.of_the_members(), self.of_the_names(), bot, fall]
             .into_iter()
             .flatten();
