@@ -155,7 +155,7 @@ fn token_file_warning(variable: &str, file: &Path, service: &str, has_other_toke
     let setting = quoted(&format!("{variable}={}", file.display()));
     let harm = if has_other_token { ", and would use the other token in .env" } else { "" };
     format!(
-        "the service will not see {variable} from this shell{harm}: before you start it, add the lines `[Service]` and \
+        "the service will not see {variable} from this shell{harm}: between the two commands below, add the lines `[Service]` and \
          `Environment={setting}` with `systemctl edit {service}`"
     )
 }
