@@ -119,13 +119,15 @@ pub(super) fn split(state: &State, names: FileNames) -> Vec<String> {
     warnings
 }
 
-/// Whether the bot must not move, but the cluster does not know its node. That happens if the node of a stopped bot is lost
-/// in the restart that gives it `--bot-moves never`. A plain `apolo start` would then choose any node.
-pub(in crate::app::node) fn lacks_node(state: &State) -> bool {
+/// Whether a plain `apolo start` may choose another node, although the owner has set `--bot-moves never`. The bot's node may
+/// be drained or not have the setting yet, and the cluster forgets such a node when it is lost and returns.
+pub(in crate::app::node) fn start_may_move(state: &State) -> bool {
     let copies = state.copies();
-    let is_unplaced = copies.placed.is_empty() && home(state).is_none();
+    let mut findings = state.nodes().keys().filter_map(|node| state.findings_of(*node));
+    let should_stay = findings.any(|findings| findings.keeps_copies);
+    let stays = copies.placed.values().any(|copy| state.keeps_copies(copy.node));
     let has_choice = state.nodes().len() > 1 && copies.wanted().count() == 1;
-    is_unplaced && has_choice && state.nodes().keys().any(|node| state.keeps_copies(*node))
+    should_stay && !stays && has_choice
 }
 
 /// What a drain of this node means for the bot, as the end of a sentence. The error refuses the drain.
@@ -215,6 +217,11 @@ fn plan_start(state: &State, to: NodeId) -> Result<String, String> {
             return Err(format!("the bot runs on {}: {HOW_TO_MOVE}", name_of(state, host)));
         }
         None => {}
+    }
+    if !state.nodes()[&to].takes_shards() {
+        return Err(format!(
+            "{name} is drained, so the bot might move on without its files: first run `apolo undrain {name}`"
+        ));
     }
     let mut done = format!("starting the bot on {name}, with the files that it finds there");
     for (id, copy) in &state.copies().placed {
@@ -339,15 +346,33 @@ mod tests {
     }
 
     #[test]
-    fn a_start_must_name_the_node_only_if_the_bot_must_not_move_and_has_no_place() {
+    fn a_start_may_move_the_bot_against_the_setting_unless_its_node_keeps_it() {
+        let never = || HostFindings { keeps_copies: true, ..Default::default() };
         let mut hosts = Hosts::new(0, false);
-        assert!(!lacks_node(&hosts.0));
+        assert!(!start_may_move(&hosts.0), "no node has the setting");
 
-        hosts.describe(2, HostFindings { keeps_copies: true, ..Default::default() });
-        assert!(lacks_node(&hosts.0));
+        hosts.describe(1, never());
+        assert!(start_may_move(&hosts.0), "the bot has no place");
 
         hosts.start_on(2);
-        assert!(!lacks_node(&hosts.0));
+        assert!(start_may_move(&hosts.0), "its node lacks the setting");
+
+        hosts.describe(2, never());
+        assert!(!start_may_move(&hosts.0));
+
+        hosts.apply(Command::DrainNode { node: NodeId(2), wanted: true });
+        assert!(start_may_move(&hosts.0), "its node is drained");
+    }
+
+    #[test]
+    fn a_start_on_a_drained_node_is_refused() {
+        let mut hosts = Hosts::new(0, false);
+        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+        assert!(plan_start(&hosts.0, NodeId(2)).is_ok());
+
+        hosts.apply(Command::DrainNode { node: NodeId(2), wanted: true });
+
+        assert!(plan_start(&hosts.0, NodeId(2)).unwrap_err().contains("`apolo undrain node-2`"));
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub enum Diagnosis<'a> {
     Log { dropped_lines: u64 },
 
     BotStopped,
-    BotStoppedWithoutNode,
+    BotStoppedAndMayMove,
     NoBot { waits_for_host: bool, starts_bot: bool },
     AwaitsData { node: &'a str },
     BotCrashes(&'a CrashLoop),
@@ -196,9 +196,9 @@ impl Diagnosis<'_> {
                 let text = "the bot is stopped, and its events wait: run `apolo start`";
                 (Kind::BotStopped, Degraded, text.to_owned())
             }
-            Self::BotStoppedWithoutNode => {
+            Self::BotStoppedAndMayMove => {
                 let text = "the bot is stopped, and its events wait: run `apolo start --on NODE` with the node that has \
-                            its data, because the cluster does not know that node";
+                            its data, because a plain start may choose another one";
                 (Kind::BotStopped, Degraded, text.to_owned())
             }
             Self::NoBot { waits_for_host, starts_bot } => {

@@ -244,7 +244,7 @@ impl HealthRounds {
             botless_for: lasting(&mut self.botless_since, is_botless, now),
             starts_bot: state.staying_hosts().next().is_some(),
             is_stopped: state.bot_stop().is_stopped(),
-            lacks_node: admin::data::lacks_node(&state),
+            start_may_move: admin::data::start_may_move(&state),
             waits_for_host: state.nodes().keys().any(|id| state.is_waited_for(*id)),
             awaited_data_on: admin::data::awaited_node(&state),
             expected_nodes: self.expected_nodes,

@@ -50,8 +50,8 @@ pub(super) struct ObservedCluster {
     pub(super) starts_bot: bool,
     /// Whether the operator has stopped the bot.
     pub(super) is_stopped: bool,
-    /// Whether a start must name the bot's node.
-    pub(super) lacks_node: bool,
+    /// Whether a plain start may choose another node, against `--bot-moves never`.
+    pub(super) start_may_move: bool,
     /// Whether a copy waits for its machine.
     pub(super) waits_for_host: bool,
     /// The name of that machine's node, if the copy waits for its data.
@@ -100,8 +100,8 @@ impl ObservedCluster {
         };
         let bot = (self.botless_for >= ABSENT_FROM).then_some(absence);
         let fall = self.fall.as_deref().map(|sentence| Diagnosis::Commands { sentence });
-        let (bot, fall) = match (self.is_stopped, self.lacks_node) {
-            (true, true) => (Some(Diagnosis::BotStoppedWithoutNode), None),
+        let (bot, fall) = match (self.is_stopped, self.start_may_move) {
+            (true, true) => (Some(Diagnosis::BotStoppedAndMayMove), None),
             (true, false) => (Some(Diagnosis::BotStopped), None),
             (false, _) => (bot, fall),
         };
