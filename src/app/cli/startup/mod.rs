@@ -185,11 +185,11 @@ fn path_warning(program: &str, unit: &Unit) -> Option<String> {
 
 fn instructions(name: &str) -> String {
     let sudo = if geteuid().is_root() { "" } else { "sudo " };
-    let quoted = |word: String| {
+    let shell_word = |word: String| {
         if is_plain(&word) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
     };
     let again: Vec<_> =
-        env::args_os().map(|it| quoted(it.to_string_lossy().into_owned())).collect();
+        env::args_os().map(|it| shell_word(it.to_string_lossy().into_owned())).collect();
     format!(
         "
 If the node runs already, stop it. Then install the service, and start it now and at every boot:
