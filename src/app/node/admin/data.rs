@@ -125,7 +125,12 @@ pub(in crate::app::node) fn start_may_move(state: &State) -> bool {
     let copies = state.copies();
     let mut findings = state.nodes().keys().filter_map(|node| state.findings_of(*node));
     let should_stay = findings.any(|findings| findings.keeps_copies);
-    let stays = copies.placed.values().any(|copy| state.keeps_copies(copy.node));
+    let places: Vec<_> = copies.placed.values().map(|copy| copy.node).collect();
+    let stays = match places[..] {
+        [only] => state.keeps_copies(only),
+        // A start goes on with a move that has begun, unless data calls it off.
+        _ => home(state).is_some(),
+    };
     let has_choice = state.nodes().len() > 1 && copies.wanted().count() == 1;
     should_stay && !stays && has_choice
 }
@@ -144,6 +149,13 @@ pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String>
                  update all nodes, so that the cluster has data format 13",
                 name_of(state, node)
             )),
+            None if state.bot_stop().is_stopped() => {
+                let name = name_of(state, node);
+                Ok(format!(
+                    "; a start may now move the bot without its files: to keep it there, later run \
+                     `apolo undrain {name} && apolo start --on {name}`"
+                ))
+            }
             None if has_other_host(state, node) => {
                 Ok("; the bot moves too, and its files stay behind".to_owned())
             }
@@ -203,6 +215,11 @@ fn plan_start(state: &State, to: NodeId) -> Result<String, String> {
             "{name} can't run the bot: it is lost, stops, or lacks the bot's command"
         ));
     }
+    if !state.nodes()[&to].takes_shards() && !state.stays_with_data(to) {
+        return Err(format!(
+            "{name} is drained, so the bot might move on without its files: first run `apolo undrain {name}`"
+        ));
+    }
     match state.running_host() {
         Some(host) if state.bot_stop().is_stopped() => {
             let host = name_of(state, host);
@@ -217,11 +234,6 @@ fn plan_start(state: &State, to: NodeId) -> Result<String, String> {
             return Err(format!("the bot runs on {}: {HOW_TO_MOVE}", name_of(state, host)));
         }
         None => {}
-    }
-    if !state.nodes()[&to].takes_shards() {
-        return Err(format!(
-            "{name} is drained, so the bot might move on without its files: first run `apolo undrain {name}`"
-        ));
     }
     let mut done = format!("starting the bot on {name}, with the files that it finds there");
     for (id, copy) in &state.copies().placed {
@@ -362,6 +374,47 @@ mod tests {
 
         hosts.apply(Command::DrainNode { node: NodeId(2), wanted: true });
         assert!(start_may_move(&hosts.0), "its node is drained");
+    }
+
+    #[test]
+    fn a_start_may_move_a_bot_that_was_stopped_during_its_move() {
+        let mut hosts = Hosts::new(0, false);
+        for node in [1, 2] {
+            hosts.describe(node, HostFindings { keeps_copies: true, ..Default::default() });
+        }
+        hosts.start_on(1);
+        assert!(!start_may_move(&hosts.0));
+
+        hosts.start_on(2);
+
+        assert!(start_may_move(&hosts.0));
+    }
+
+    #[test]
+    fn a_drain_says_how_to_keep_a_stopped_bot_on_its_node() {
+        let mut hosts = Hosts::new(0, false);
+        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+        hosts.start_on(1);
+        hosts.describe(1, HostFindings { keeps_copies: true, ..Default::default() });
+
+        hosts.change(CopyCommand::Control(ControlCommand::Switch(1)));
+
+        let said = after_drain(&hosts.0, NodeId(1)).unwrap();
+        assert!(said.contains("`apolo undrain node-1 && apolo start --on node-1`"), "{said}");
+    }
+
+    #[test]
+    fn a_start_on_the_bots_own_drained_node_succeeds_only_if_data_keeps_it_there() {
+        let start_when_drained = |mut hosts: Hosts| {
+            hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+            hosts.apply(Command::DrainNode { node: NodeId(1), wanted: true });
+            plan_start(&hosts.0, NodeId(1))
+        };
+        let mut without_data = Hosts::new(0, false);
+        without_data.start_on(1);
+
+        assert!(start_when_drained(without_data).unwrap_err().contains("is drained"));
+        assert_eq!(start_when_drained(with_data()).unwrap(), "the bot already runs on node-1");
     }
 
     #[test]
