@@ -137,7 +137,12 @@ pub(in crate::app::node) fn start_may_move(state: &State) -> bool {
 
 /// What a drain of this node means for the bot, as the end of a sentence. The error refuses the drain.
 pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String> {
-    let has_copy = state.copies().placed.values().any(|copy| copy.node == node);
+    // The files are not on the node of a successor.
+    let copies = state.copies();
+    let has_copy = copies
+        .placed
+        .iter()
+        .any(|(id, copy)| copy.node == node && copies.predecessor(*id).is_none());
     if state.stays_with_data(node) {
         let files = files_on(state, node, FileNames::Shown);
         return Ok(format!("; the bot stays there because of {files}: to move it, {HOW_TO_MOVE}"));
@@ -401,6 +406,21 @@ mod tests {
 
         let said = after_drain(&hosts.0, NodeId(1)).unwrap();
         assert!(said.contains("`apolo undrain node-1 && apolo start --on node-1`"), "{said}");
+    }
+
+    #[test]
+    fn a_drain_does_not_take_a_successors_node_for_the_one_with_the_files() {
+        let mut hosts = Hosts::new(0, false);
+        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+        for node in [1, 2] {
+            hosts.describe(node, HostFindings { keeps_copies: true, ..Default::default() });
+            hosts.start_on(node);
+        }
+
+        hosts.change(CopyCommand::Control(ControlCommand::Switch(1)));
+
+        assert_eq!(after_drain(&hosts.0, NodeId(2)).unwrap(), "");
+        assert!(after_drain(&hosts.0, NodeId(1)).unwrap().contains("--on node-1"));
     }
 
     #[test]
