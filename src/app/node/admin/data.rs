@@ -8,7 +8,7 @@ use crate::app::node::copies::has_other_host;
 use apolo_base::model::{Format, NodeId};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::copies::{
-    CopyCommand, DataCommand, DataKind, DeployNote, StopFirstCause,
+    CopyCommand, DataCommand, DataKind, DeployNote, StartReason, StopFirstCause,
 };
 use apolo_consensus::state::{Command, Outcome, State};
 use apolo_ports::api::{ChangeResult, CopiesView};
@@ -125,10 +125,11 @@ pub(in crate::app::node) fn start_may_move(state: &State) -> bool {
     let copies = state.copies();
     let mut findings = state.nodes().keys().filter_map(|node| state.findings_of(*node));
     let should_stay = findings.any(|findings| findings.keeps_copies);
-    let places: Vec<_> = copies.placed.values().map(|copy| copy.node).collect();
-    let stays = match places[..] {
-        [only] => state.keeps_copies(only),
-        // A start goes on with a move that has begun, unless data calls it off.
+    let placed: Vec<_> = copies.placed.values().collect();
+    let stays = match placed[..] {
+        [only] if only.reason == StartReason::Missing => state.keeps_copies(only.node),
+        // A start goes on with a move that has begun, unless data calls it off. And after a move, the files may still be
+        // on the former node.
         _ => home(state).is_some(),
     };
     let has_choice = state.nodes().len() > 1 && copies.wanted().count() == 1;
@@ -137,12 +138,7 @@ pub(in crate::app::node) fn start_may_move(state: &State) -> bool {
 
 /// What a drain of this node means for the bot, as the end of a sentence. The error refuses the drain.
 pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String> {
-    // The files are not on the node of a successor.
-    let copies = state.copies();
-    let has_copy = copies
-        .placed
-        .iter()
-        .any(|(id, copy)| copy.node == node && copies.predecessor(*id).is_none());
+    let has_copy = state.copies().placed.values().any(|copy| copy.node == node);
     if state.stays_with_data(node) {
         let files = files_on(state, node, FileNames::Shown);
         return Ok(format!("; the bot stays there because of {files}: to move it, {HOW_TO_MOVE}"));
@@ -154,13 +150,10 @@ pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String>
                  update all nodes, so that the cluster has data format 13",
                 name_of(state, node)
             )),
-            None if state.bot_stop().is_stopped() => {
-                let name = name_of(state, node);
-                Ok(format!(
-                    "; a start may now move the bot without its files: to keep it there, later run \
-                     `apolo undrain {name} && apolo start --on {name}`"
-                ))
-            }
+            None if state.bot_stop().is_stopped() => Ok(format!(
+                "; a start may now move the bot without its files: {}",
+                how_to_keep_files(state, node)
+            )),
             None if has_other_host(state, node) => {
                 Ok("; the bot moves too, and its files stay behind".to_owned())
             }
@@ -168,6 +161,16 @@ pub(super) fn after_drain(state: &State, node: NodeId) -> Result<String, String>
         },
         _ => Ok(String::new()),
     }
+}
+
+/// The cluster has seen no data, so only the owner knows where it is. The copy here may be a successor that never ran.
+fn how_to_keep_files(state: &State, drained: NodeId) -> String {
+    if state.copies().wanted().count() > 1 {
+        return "first undrain each node that has its data; but a move that has begun goes on"
+            .to_owned();
+    }
+    let name = name_of(state, drained);
+    format!("if its data is on {name}, later run `apolo undrain {name} && apolo start --on {name}`")
 }
 
 /// What the removal of this node means for the bot, as the end of a sentence.
@@ -278,7 +281,7 @@ fn files_on(state: &State, node: NodeId, names: FileNames) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_consensus::state::copies::{ControlCommand, HostFindings, fixtures::Hosts};
+    use apolo_consensus::state::copies::{ControlCommand, CopyStep, HostFindings, fixtures::Hosts};
 
     /// The bot runs on node 1, and holds `coins.json` there.
     fn with_data() -> Hosts {
@@ -396,31 +399,49 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_says_how_to_keep_a_stopped_bot_on_its_node() {
+    fn a_start_may_move_the_bot_from_its_files_when_only_a_successor_is_left() {
         let mut hosts = Hosts::new(0, false);
-        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+        hosts.describe(2, HostFindings { keeps_copies: true, ..Default::default() });
         hosts.start_on(1);
-        hosts.describe(1, HostFindings { keeps_copies: true, ..Default::default() });
+        let successor = CopyStep::Start(NodeId(2), None, StartReason::Drain);
+        hosts.change(CopyCommand::Plan(hosts.0.copies().revision, vec![successor]));
 
-        hosts.change(CopyCommand::Control(ControlCommand::Switch(1)));
+        hosts.boot(1);
+        hosts.offer(1, 0, false);
 
-        let said = after_drain(&hosts.0, NodeId(1)).unwrap();
-        assert!(said.contains("`apolo undrain node-1 && apolo start --on node-1`"), "{said}");
+        assert_eq!(hosts.0.copies().placed.len(), 1, "the old copy is forgotten");
+        assert!(start_may_move(&hosts.0));
     }
 
     #[test]
-    fn a_drain_does_not_take_a_successors_node_for_the_one_with_the_files() {
-        let mut hosts = Hosts::new(0, false);
-        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
-        for node in [1, 2] {
-            hosts.describe(node, HostFindings { keeps_copies: true, ..Default::default() });
-            hosts.start_on(node);
+    fn a_drain_says_how_to_keep_a_stopped_bot_with_its_data() {
+        let for_one =
+            "if its data is on node-1, later run `apolo undrain node-1 && apolo start --on node-1`";
+        let for_two =
+            "first undrain each node that has its data; but a move that has begun goes on";
+        for (bot_shards, advice) in [(0, for_one), (2, for_two)] {
+            let mut hosts = Hosts::new(bot_shards, false);
+            hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+            hosts.start_on(1);
+            hosts.describe(1, HostFindings { keeps_copies: true, ..Default::default() });
+
+            hosts.change(CopyCommand::Control(ControlCommand::Switch(1)));
+
+            let said = after_drain(&hosts.0, NodeId(1)).unwrap();
+            assert!(said.ends_with(advice), "{said}");
         }
+    }
 
-        hosts.change(CopyCommand::Control(ControlCommand::Switch(1)));
+    #[test]
+    fn an_older_format_also_refuses_to_drain_a_successors_node_that_has_data() {
+        let mut hosts = Hosts::new(0, false);
+        hosts.start_on(1);
+        hosts.start_on(2);
+        let data_file = Some("coins.json".to_owned());
 
-        assert_eq!(after_drain(&hosts.0, NodeId(2)).unwrap(), "");
-        assert!(after_drain(&hosts.0, NodeId(1)).unwrap().contains("--on node-1"));
+        hosts.describe(2, HostFindings { keeps_copies: true, data_file, ..Default::default() });
+
+        assert!(after_drain(&hosts.0, NodeId(2)).unwrap_err().contains("coins.json"));
     }
 
     #[test]
