@@ -205,8 +205,10 @@ impl ProcessClaims {
     /// Gives the process no more events, and waits until it has handled those that it has.
     pub(super) async fn hold_events(&self) -> Option<HeldEvents> {
         let claims = self.all();
-        let connected = self.held(&claims).filter(|it| it.status == ClaimStatus::Connected);
-        let sessions = connected.map(|it| it.process.session.clone()).collect();
+        // A lost claim is connected again as soon as this node counts as back.
+        let may_get_events = |status| matches!(status, ClaimStatus::Connected | ClaimStatus::Lost);
+        let served = self.held(&claims).filter(|it| may_get_events(it.status));
+        let sessions = served.map(|it| it.process.session.clone()).collect();
         Some(self.node.as_ref()?.ending.hold(sessions).await)
     }
 

@@ -122,6 +122,30 @@ scenarios!(
         assert_eq!(run.only_process(25).machine(), Some(3 - at - first));
     }
 
+    fn a_successor_that_is_ended_after_a_freeze_gets_no_events_while_it_cleans_up(
+        stage: &mut Stage,
+    ) {
+        stage.habits.cleanup = seconds(9);
+        let (run, bot, at) = stage.hosts(3, "");
+        run.let_lead(at);
+        run.suffer([Drained(at)]);
+        let successor = run.successor_of(bot);
+        let frozen = successor.machine().expect("a node has started it");
+        run.edit([3 - at - frozen], |it| it.start = seconds(30));
+        run.pass(seconds(2));
+        run.allow_repeats();
+        run.suffer([Drained(at), Frozen(frozen)]);
+        run.logs(5, "a copy of the bot is stopped");
+        run.pass(seconds(1));
+
+        run.suffer([Drained(at)]);
+        run.logs(5, "this node's copy of the bot is no longer needed");
+
+        let before = successor.count("MESSAGE_CREATE");
+        run.loses_nothing(15);
+        assert_eq!(successor.count("MESSAGE_CREATE"), before);
+    }
+
     fn with_stop_first_a_successor_has_no_trial(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "--deploy stop-first");
 
