@@ -122,7 +122,7 @@ scenarios!(
         assert_eq!(run.only_process(25).machine(), Some(3 - at - first));
     }
 
-    fn a_successor_that_is_ended_after_a_freeze_gets_no_events_while_it_cleans_up(
+    fn the_old_process_gets_the_events_while_a_successor_cleans_up_after_a_freeze(
         stage: &mut Stage,
     ) {
         stage.habits.cleanup = seconds(9);
@@ -142,7 +142,8 @@ scenarios!(
         run.logs(5, "this node's copy of the bot is no longer needed");
 
         let before = successor.count("MESSAGE_CREATE");
-        run.loses_nothing(15);
+        run.loses_nothing(2);
+        assert!(successor.is_alive());
         assert_eq!(successor.count("MESSAGE_CREATE"), before);
     }
 

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::BotSession;
+use super::{BotDisconnect, BotSession, Interruption};
 use apolo_base::log::warn;
 use apolo_base::model::SessionId;
 use apolo_consensus::state::claims::ClaimRequest;
@@ -78,6 +78,19 @@ impl BotSession<'_, '_> {
                 }
             });
         }
+    }
+
+    /// Ends the session of a process that has to end while its node counts as lost. If it got its claim back, a displaced
+    /// process would get no events until this one has ended.
+    pub(super) fn refuse_return_if_ending(&mut self) -> Result<(), Interruption> {
+        let is_ending = self.gateway.ending.0.send_if_modified(|all| {
+            let Some(has_handled) = all.get_mut(&self.claim.process.session) else { return false };
+            // It has had no event since the node's lease ended.
+            *has_handled = true;
+            true
+        });
+        self.life.follow_ending(is_ending);
+        if is_ending { Err(Interruption::Disconnected(BotDisconnect::Done)) } else { Ok(()) }
     }
 
     /// The sequence number of the last event that a hung process has begun. `None` if the process does not hang, or has no

@@ -386,6 +386,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let own = state.claims().of(self.claim.process.bot_shard);
         let own = own.filter(|own| own.epoch == self.claim.epoch).ok_or(Interruption::ClaimLost)?;
         let awaits_return = own.status == ClaimStatus::Lost && state.returns_claims();
+        if awaits_return || self.life.awaits_return() {
+            self.refuse_return_if_ending()?;
+        }
         if self.life.follow_loss(awaits_return) {
             // The node has returned, and interactions may be about to expire at the owners. So the check that subscribes
             // again runs at once.
