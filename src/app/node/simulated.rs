@@ -9,7 +9,7 @@ use tokio::{io::DuplexStream, sync::Notify};
 
 use super::{Node, NodeError, Options, host::Host};
 use crate::app::node::admin::reshard::ReshardAdmin;
-use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::{raft::RaftHandle, transport::Transport};
 use apolo_ports::api::Source;
 use apolo_ports::proxy::SimulatedPort;
 use apolo_shards::bot::{Bot, DynBot, Erased};
@@ -29,6 +29,7 @@ pub struct NodeProbe {
     /// Answers as its HTTP port does.
     pub api: Weak<dyn Source>,
     gateway: Option<SimulatedPort>,
+    transport: Transport,
 }
 
 impl NodeProbe {
@@ -41,6 +42,13 @@ impl NodeProbe {
     /// Adds the dropped events that its queues have counted to the metric, which follows them only every 250 ms.
     pub fn publish_dropped(&self) {
         self.gateway.iter().for_each(SimulatedPort::publish_dropped);
+    }
+
+    /// Makes a new connection to each peer, as after the renewal of its certificate.
+    pub fn replace_connections(&self) {
+        for peer in self.transport.connected() {
+            self.transport.refresh(peer.node);
+        }
     }
 }
 
@@ -58,6 +66,7 @@ pub async fn start(options: Options, host: Arc<dyn Host>) -> Result<(Node, NodeP
         resharder: node.services.resharder.clone(),
         api: node.api.clone(),
         gateway: node.endpoints.gateway.as_ref().map(|it| it.server.simulated_port()),
+        transport: node.member.transport.clone(),
     };
     Ok((node, probe))
 }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     channel::{Inbox, Outlet, Tagged},
-    message::{ToEntry, ToOwner},
+    message::{Request, ToEntry, ToOwner},
     owner::Owner,
 };
 use crate::paths::Paths;
@@ -90,8 +90,8 @@ enum RouteStage {
     /// Its process is getting its guilds. Before [`ToOwner::Start`], another channel would send them again, which the bot
     /// sees as an outage.
     Loading,
-    /// Only a predecessor's channel goes on after [`ToEntry::Done`]. Its owner says when it moves to another stream.
-    Done,
+    /// Its process has handed over, and can't subscribe again. Its owner says when it moves to another stream.
+    Assisting,
 }
 
 #[derive(Debug, Error)]
@@ -180,7 +180,8 @@ impl Routes {
             (Some(route), Some(message)) => {
                 match message {
                     ToEntry::Listed(_) => route.stage = RouteStage::Loading,
-                    ToEntry::Done => route.stage = RouteStage::Done,
+                    // Only a predecessor's channel goes on after this.
+                    ToEntry::Done => route.stage = RouteStage::Assisting,
                     _ => {}
                 }
                 route.replies.send(message);
@@ -190,10 +191,13 @@ impl Routes {
     }
 
     fn note_sent(&self, (tag, message): &Tagged<ToOwner>, now: Instant) {
-        if matches!(message, Some(ToOwner::Start))
-            && let Some(route) = self.lock().as_mut().and_then(|routes| routes.get_mut(tag))
-        {
-            route.stage = RouteStage::Replaceable(now);
+        let stage = match message {
+            Some(ToOwner::Start) => RouteStage::Replaceable(now),
+            Some(ToOwner::Open(_, Request::Continue(..))) => RouteStage::Assisting,
+            _ => return,
+        };
+        if let Some(route) = self.lock().as_mut().and_then(|routes| routes.get_mut(tag)) {
+            route.stage = stage;
         }
     }
 
@@ -202,7 +206,7 @@ impl Routes {
         if let Some(routes) = self.lock().as_mut() {
             routes.retain(|_, route| match route.stage {
                 RouteStage::Replaceable(since) => now < since + RETIRED_FOR,
-                RouteStage::Loading | RouteStage::Done => true,
+                RouteStage::Loading | RouteStage::Assisting => true,
             });
         }
     }

@@ -68,7 +68,8 @@ impl MovingSubscriptions {
             new.await.ok()
         };
         let moved = timeout(MOVES_WITHIN, moved).await;
-        self.0.lock().unpoisoned().remove(&key);
+        // If the channel was cut during the handover, the session has subscribed again. The key may then be in use.
+        self.0.lock().unpoisoned().retain(|_, sender| !sender.is_closed());
         moved.ok().flatten()
     }
 }

@@ -1,6 +1,7 @@
 //! `apolo deploy`, with code that works and code that does not.
 
 use super::*;
+use crate::simulation::plan::millis;
 
 impl Run {
     /// Checks that the deploy fails within `limit`, and that the old process goes on.
@@ -19,6 +20,14 @@ impl Run {
         self.pass(seconds(15));
         assert!(old.is_alive(), "code that never logs in is deployed");
         new
+    }
+
+    /// Lets a random node replace its connections. The next node may do so before the channels have moved.
+    fn replace_connections(&mut self) {
+        let machine = rand::random_range(0..self.world.plan.nodes);
+        let node = self.world.node(machine).expect("it runs");
+        self.cluster.machines[machine].spawn(async move { node.probe.replace_connections() });
+        self.pass(millis(100, 1_500));
     }
 }
 
@@ -108,6 +117,30 @@ scenarios!(
         });
 
         assert!(old.count("GUILD_CREATE") > run.guilds().len());
+    }
+
+    fn the_old_process_goes_on_while_slow_connections_are_replaced_again_and_again(
+        stage: &mut Stage,
+    ) {
+        let (run, old, at) = stage.hosts(3, "--profile wan");
+        // No event is lent after a change of its guild, so there are only messages at first.
+        run.set_events_per_second(0.0);
+        run.loses_nothing(2);
+        run.suffer([Effect::Links { round_trip: Duration::from_millis(600), loss_percent: 0 }]);
+        run.edit([at], |it| it.guild = Duration::from_millis(600));
+        run.edit([at], |it| it.prepares = Some(seconds(10)));
+        let new = run.deploy();
+
+        for guild in run.guilds() {
+            run.write(guild);
+            run.replace_connections();
+        }
+
+        run.loses_nothing(5);
+        assert!(old.is_alive() && new.count("MESSAGE_CREATE") == 0, "only the old one gets events");
+        run.set_events_per_second(5.0);
+        assert_eq!(run.deployed(60), Ok(()));
+        run.loses_nothing(5);
     }
 
     fn new_code_that_blocks_after_ready_fails_and_the_old_process_goes_on(stage: &mut Stage) {
