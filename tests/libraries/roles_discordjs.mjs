@@ -1,9 +1,11 @@
 // A discord.js bot that fetches the members of a guild when it is ready, and logs the changes of their roles.
 // The file `habit` says whether its listener `awaits` the members, `forgets` to, or fetches them `late`, after a new role.
+// `lags` forgets too, and its answers to pings arrive only together with what it sends next, as on a busy machine.
 // With `menu`, it requests that guild's roles instead, as for a role menu.
 import { existsSync, readFileSync } from "node:fs";
 
 import { Client, Events, GatewayIntentBits } from "discord.js";
+import WebSocket from "ws";
 
 const habit = existsSync("habit") ? readFileSync("habit", "utf8") : "awaits";
 const client = new Client({
@@ -19,6 +21,17 @@ async function fetchMembers() {
   console.log(`member ${guild.id} ${member.id} ${ids(member.roles.cache)}`);
 }
 
+if (habit === "lags") {
+  const { pong } = WebSocket.prototype;
+  WebSocket.prototype.pong = function (...args) {
+    this._socket.cork();
+    setTimeout(() => {
+      pong.apply(this, args);
+      this._socket.uncork();
+    }, 100);
+  };
+}
+
 client.once(Events.ClientReady, async () => {
   console.log(`ready ${process.pid}`);
   if (habit === "menu") {
@@ -26,7 +39,7 @@ client.once(Events.ClientReady, async () => {
     console.log(`menu ${loaded}`);
   }
   if (habit === "awaits") await fetchMembers();
-  if (habit === "forgets") void fetchMembers();
+  if (habit === "forgets" || habit === "lags") void fetchMembers();
 });
 if (habit === "late") client.once(Events.GuildRoleCreate, fetchMembers);
 client.on(Events.GuildRoleCreate, ({ id }) => console.log(`role ${id}`));

@@ -80,7 +80,7 @@ async fn a_bot_that_fetches_its_members_when_ready_sees_the_changes_that_it_sees
     let _line = alone.start_with_habit("", "awaits");
     alone.assert_sees_only(alone.give_two_roles().await, "alone").await;
 
-    for habit in ["awaits", "forgets"] {
+    for habit in ["awaits", "forgets", "lags"] {
         let bot = BotFolder::new().await;
         let _line = bot.start_with_habit(RUN, "awaits");
 

@@ -64,7 +64,10 @@ impl BotSession<'_, '_> {
     /// from the channels' history, and would see a waiting message twice.
     fn waits_for_listeners(&self) -> bool {
         let has_backlog = !self.gateway.relay.backlogs().time().is_zero();
-        has_backlog && (self.connection.socket.is_starting || self.is_unknown())
+        // The report may have come before the pong that shows that the process has read its guilds.
+        let awaits_members =
+            self.connection.accepted.is_starting && self.members.old_lists.are_awaited();
+        has_backlog && (self.connection.socket.is_starting || self.is_unknown() || awaits_members)
     }
 
     /// Whether neither the scripts nor the library's name tell when the process can use its guilds.
