@@ -1,8 +1,9 @@
 // A discord.js bot that fetches the members of a guild when it is ready, and logs the changes of their roles.
 // The file `habit` says whether its listener `awaits` the members, `forgets` to, or fetches them `late`, after a new role.
-// `lags` forgets too, and its answers to pings arrive only together with what it sends next, as on a busy machine.
+// `lags` forgets too, and its pong after the guilds comes behind its request and its ready report, as on a busy machine.
 // With `menu`, it requests that guild's roles instead, as for a role menu.
 import { existsSync, readFileSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
 
 import { Client, Events, GatewayIntentBits } from "discord.js";
 import WebSocket from "ws";
@@ -22,13 +23,21 @@ async function fetchMembers() {
 }
 
 if (habit === "lags") {
-  const { pong } = WebSocket.prototype;
-  WebSocket.prototype.pong = function (...args) {
-    this._socket.cork();
-    setTimeout(() => {
-      pong.apply(this, args);
-      this._socket.uncork();
-    }, 100);
+  const { pong, send } = WebSocket.prototype;
+  const pings = [];
+  let hasReported = false;
+  WebSocket.prototype.send = function (data, ...rest) {
+    // The request for members stays here until the pongs follow.
+    if (data.includes('"op":8,')) this._socket.cork();
+    hasReported ||= data.includes('"op":100,');
+    send.call(this, data, ...rest);
+  };
+  WebSocket.prototype.pong = async function (...ping) {
+    pings.push(ping);
+    do await setTimeout(20);
+    while (client.isReady() && !hasReported);
+    for (const args of pings.splice(0)) pong.apply(this, args);
+    this._socket.uncork();
   };
 }
 
