@@ -2,7 +2,7 @@
 #
 # No BuildKit is needed. Both base images can be replaced, by mirrors or by what deploy/image/build makes where nothing can
 # be pulled; the C library of the runtime image must not be older than the builder's.
-ARG RUST_IMAGE=rust:1.95-slim-trixie
+ARG RUST_IMAGE=rust:1.100-slim-trixie
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 
 # Every manifest of the context beside sources that say nothing: the same files for as long as no dependency changes, so

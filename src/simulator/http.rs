@@ -101,7 +101,6 @@ async fn user(State(core): State<Arc<SimulatorCore>>, headers: HeaderMap) -> Res
     }
 }
 
-#[expect(clippy::result_large_err, reason = "the error is the response that is sent")]
 pub(super) fn authorize(core: &SimulatorCore, headers: &HeaderMap) -> Result<(), Response> {
     let value = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = value.and_then(|value| value.strip_prefix("Bot "));

@@ -467,6 +467,6 @@ mod tests {
         session.resume(1, 2).unwrap();
 
         assert_eq!(sequences(&session.pull(9)), [2, 6]);
-        assert_eq!(session.truth().skipped, [3..=5]);
+        assert_eq!(session.truth().skipped, [RangeInclusive::new(3, 5)]);
     }
 }

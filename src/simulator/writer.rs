@@ -111,7 +111,7 @@ impl ConnectionWriter {
         orders: &mut mpsc::Receiver<Order>,
     ) -> io::Result<Step> {
         let swap_until = self.attached.as_ref().map_or(0, |attached| attached.swap_until);
-        for pair in batch.chunks_exact_mut(2) {
+        for pair in batch.as_chunks_mut::<2>().0 {
             if pair[1].sequence <= swap_until {
                 pair.swap(0, 1);
             }

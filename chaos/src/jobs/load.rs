@@ -82,7 +82,7 @@ impl Load {
         for client in 0..CLIENTS {
             let (load, queue) = (self.clone(), jobs.queue(QUEUE));
             tokio::spawn(async move {
-                for nth in 0.. {
+                for nth in 0..u64::MAX {
                     while !load.while_exists.exists() {
                         sleep(LOOK_EVERY).await;
                     }

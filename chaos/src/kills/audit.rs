@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn a_session_whose_ready_was_never_handled_is_known_by_its_shard() {
         let mut truth = truth(3);
-        truth.sessions[0].skipped = vec![1..=1];
+        truth.sessions[0].skipped.push(1..=1);
         let life = Life { records: vec![event(2, false), event(3, false)], began_ms: 0 };
 
         let audit = audit(&[life], &truth);

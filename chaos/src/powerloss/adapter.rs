@@ -4,9 +4,10 @@ use super::{
     machine::{Machine, State},
 };
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use nix::fcntl::OFlag;
 use std::{
@@ -48,27 +49,18 @@ impl Filesystem for Adapter {
         &self,
         _: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changed = self.look(|state| {
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 state.begin_operation()?;
                 state.disk.resize(inode.0, size)?;
             }
-            if let Some(mode) = mode {
-                state.disk.set_mode(inode.0, permissions(mode, 0))?;
+            if let Some(mode) = changes.mode {
+                state.disk.set_mode(inode.0, mode.bits())?;
             }
             attributes(&state.disk, inode.0)
         });
@@ -80,14 +72,17 @@ impl Filesystem for Adapter {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         _: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = match mode & FORMAT_MASK {
-            FORMAT_FILE => Kind::File(Content::default()),
-            FORMAT_SOCKET => Kind::Socket,
+        let kind = match kind {
+            FileType::RegularFile => Kind::File(Content::default()),
+            FileType::Socket => Kind::Socket,
             _ => return reply.error(Errno::EPERM),
         };
         entry(self.make(parent, name, kind, permissions(mode, umask)), reply);
@@ -98,8 +93,10 @@ impl Filesystem for Adapter {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         entry(self.make(parent, name, Kind::Directory, permissions(mode, umask)), reply);
@@ -121,6 +118,7 @@ impl Filesystem for Adapter {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let renamed = self.operate(|state| {
@@ -137,7 +135,7 @@ impl Filesystem for Adapter {
         empty(renamed, reply);
     }
 
-    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.look(|state| state.disk.opened(inode.0)) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
             Err(error) => reply.error(error),
@@ -149,9 +147,12 @@ impl Filesystem for Adapter {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let created =
@@ -271,12 +272,12 @@ impl Filesystem for Adapter {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let allocated = self.operate(|state| {
             let end = offset.checked_add(length).ok_or(Errno::EFBIG)?;
-            if mode != 0 {
+            if !mode.is_empty() {
                 return Err(Errno::EOPNOTSUPP);
             }
             if (state.disk.node(inode.0)?.len() as u64) < end {
@@ -399,8 +400,8 @@ fn file_type(node: &Node) -> FileType {
 }
 
 /// The permission bits of a new file or directory.
-fn permissions(mode: u32, umask: u32) -> u16 {
-    u16::try_from(mode & !umask & 0o7777).expect("twelve bits fit")
+fn permissions(mode: Mode, umask: Mode) -> u16 {
+    mode.difference(umask).bits()
 }
 
 fn empty(done: Result<(), Errno>, reply: ReplyEmpty) {
@@ -423,8 +424,3 @@ fn attr(found: Result<FileAttr, Errno>, reply: ReplyAttr) {
         Err(error) => reply.error(error),
     }
 }
-
-/// The bits of a mode that contain the file type, and the two types that `mknod` supports here (inode(7)).
-const FORMAT_MASK: u32 = 0o170_000;
-const FORMAT_FILE: u32 = 0o100_000;
-const FORMAT_SOCKET: u32 = 0o140_000;

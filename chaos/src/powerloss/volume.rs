@@ -102,10 +102,10 @@ impl Drop for Volume {
         self.power_cut(Loss::Everything);
         // Forced: closes the connection, so that no process hangs on a request. Detached: works even if files are open.
         let unmounted = umount2(&self.path, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH);
-        if let Some(BackgroundSession { guard, .. }) = self.session.take()
+        if let Some(session) = self.session.take()
             && unmounted.is_ok()
         {
-            let _ = guard.join();
+            let _ = session.join();
         }
         let _ = fs::remove_dir(&self.path);
     }

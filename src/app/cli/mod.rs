@@ -204,7 +204,6 @@ pub fn definition() -> clap::Command {
 }
 
 /// Runs the command in the process's arguments.
-#[must_use]
 pub fn run() -> ExitCode {
     let cli = match definition()
         .try_get_matches()

@@ -2,7 +2,7 @@
 //!
 //! [`CopyHost`] tells that code which copies this node has to run, and commits what they do. `control` places them.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -66,7 +66,7 @@ impl CopyHost {
     }
 
     /// Logs each new risk in the findings, and keeps them in the state as soon as its format has them.
-    pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> Infallible {
+    pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> ! {
         let (me, mut states, mut logged) = (self.raft.id(), self.raft.cluster_states(), Vec::new());
         loop {
             let (own, state) = (findings.borrow_and_update().clone(), states.borrow().clone());
@@ -95,7 +95,7 @@ impl CopyHost {
     }
 
     /// Keeps the code in the state, as soon as its format has that.
-    pub(crate) async fn describe_code(&self, mut code: watch::Receiver<HostCode>) -> Infallible {
+    pub(crate) async fn describe_code(&self, mut code: watch::Receiver<HostCode>) -> ! {
         loop {
             let own = code.borrow_and_update().clone();
             tokio::select! {
@@ -125,7 +125,7 @@ impl CopyHost {
     }
 
     /// Keeps the list of data files in the state, as soon as its format has that.
-    pub(crate) async fn describe_data(&self, mut data: watch::Receiver<HostData>) -> Infallible {
+    pub(crate) async fn describe_data(&self, mut data: watch::Receiver<HostData>) -> ! {
         loop {
             let own = data.borrow_and_update().clone();
             tokio::select! {
@@ -177,7 +177,7 @@ impl CopyHost {
     }
 
     /// Says that the copy works, whenever the state has a doubt about this node's code.
-    pub(crate) async fn confirm(&self, id: CopyId) -> Infallible {
+    pub(crate) async fn confirm(&self, id: CopyId) -> ! {
         let me = self.raft.id();
         loop {
             self.until(|it| !it.has_passed(me) || it.failure_of(me).is_some()).await;
@@ -187,7 +187,7 @@ impl CopyHost {
     }
 
     /// Says after each `apolo stop` that the copy has no process.
-    pub(crate) async fn confirm_stop(&self, id: CopyId) -> Infallible {
+    pub(crate) async fn confirm_stop(&self, id: CopyId) -> ! {
         loop {
             self.until(|it| it.bot_stop().is_stopped() && !it.bot_stop().ended.contains(&id)).await;
             let switches = self.state().bot_stop().switches;

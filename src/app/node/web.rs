@@ -3,7 +3,6 @@
 //! A Kubernetes Service can't select the bot's pod, because a pod's only readiness already paces rolling updates.
 
 use std::{
-    convert::Infallible,
     future::pending,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -46,10 +45,7 @@ impl WebForward {
     }
 
     /// Forwards connections, if there is a port. They end with the future, which also holds the node's store open.
-    pub(crate) fn serve(
-        port: Option<Self>,
-        node: &Node,
-    ) -> impl Future<Output = Infallible> + use<> {
+    pub(crate) fn serve(port: Option<Self>, node: &Node) -> impl Future<Output = !> + use<> {
         let (raft, transport) = (node.member.raft.clone(), node.member.transport.clone());
         async move {
             let Some(Self { listener, bot_port }) = port else { return pending().await };

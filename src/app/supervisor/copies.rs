@@ -2,7 +2,7 @@
 //!
 //! No process waits for a commit to be restarted or stopped, so a stalled disk only delays what the status shows.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
@@ -66,7 +66,7 @@ impl CopyRunner {
         supervisor: Supervisor,
         node: Node,
         placement: CopyPlacement,
-        inspect: impl Future<Output = Infallible>,
+        inspect: impl Future<Output = !>,
         stop: &CancellationToken,
     ) -> Result<(), SupervisorError> {
         let last_call = &supervisor.last_call.clone();
@@ -86,11 +86,11 @@ impl CopyRunner {
             };
             let end = tokio::select! {
                 end = Box::pin(running) => end,
-                never = Box::pin(runner.supervisor.keep_data_list(&runner.host)) => match never {},
-                never = runner.host.describe_data(runner.supervisor.host_data.subscribe()), if is_host => match never {},
-                never = describe, if is_host => match never {},
-                never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => match never {},
-                never = inspect, if is_host => match never {},
+                never = Box::pin(runner.supervisor.keep_data_list(&runner.host)) => never,
+                never = runner.host.describe_data(runner.supervisor.host_data.subscribe()), if is_host => never,
+                never = describe, if is_host => never,
+                never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => never,
+                never = inspect, if is_host => never,
             };
             runner.supervisor.close_data_list().await;
             end
@@ -139,15 +139,15 @@ impl CopyRunner {
         let bot = self.supervisor.start(CopyOptions::default());
         tokio::select! {
             end = bot.follow_signals(&self.supervisor.signals, stop) => end,
-            never = self.adopt(&bot) => match never {},
+            never = self.adopt(&bot) => never,
         }
     }
 
     /// Shows the bot of `apolo run` or `apolo dev` in the status, and lets `apolo deploy` reach it. That bot ignores the
     /// leader's plan, so only a single node does this.
-    pub(crate) async fn adopt(&self, bot: &SupervisedBot) -> Infallible {
+    pub(crate) async fn adopt(&self, bot: &SupervisedBot) -> ! {
         if !self.host.is_alone() {
-            return pending().await;
+            pending::<!>().await;
         }
         self.host.offer(None, self.stops_first(), self.code()).await;
         let mut id = CopyId(0);
@@ -155,14 +155,14 @@ impl CopyRunner {
             (id, _) = self.host.next_copy(id).await;
             tokio::select! {
                 _ = self.dismissed(id) => self.host.commit(CopyCommand::Ended(id)).await,
-                never = self.report(id, bot) => match never {},
-                never = self.deploy_in_turn(id, bot) => match never {},
-                never = self.supervisor.replace_on_request(&self.host, id, bot) => match never {},
+                never = self.report(id, bot) => never,
+                never = self.deploy_in_turn(id, bot) => never,
+                never = self.supervisor.replace_on_request(&self.host, id, bot) => never,
             }
         }
     }
 
-    async fn deploy_on_request(&self) -> Infallible {
+    async fn deploy_on_request(&self) -> ! {
         loop {
             self.supervisor.signals.deploy.notified().await;
             if let Err(reason) = self.host.deploy().await {
@@ -234,9 +234,9 @@ impl CopyRunner {
                     break;
                 }
                 () = self.pause_while_cut_off(id, &bot) => {}
-                never = self.report(id, &bot) => match never {},
-                never = self.deploy_in_turn(id, &bot) => match never {},
-                never = self.supervisor.replace_on_request(&self.host, id, &bot) => match never {},
+                never = self.report(id, &bot) => never,
+                never = self.deploy_in_turn(id, &bot) => never,
+                never = self.supervisor.replace_on_request(&self.host, id, &bot) => never,
             }
             bot.stop().await;
             // The bot may have saved for the first time at its end.
@@ -307,7 +307,7 @@ impl CopyRunner {
     }
 
     /// Commits what the copy does. Crashes are counted even while a commit hangs.
-    async fn report(&self, id: CopyId, bot: &SupervisedBot) -> Infallible {
+    async fn report(&self, id: CopyId, bot: &SupervisedBot) -> ! {
         let (mut states, (sender, mut reports)) =
             (bot.states(), watch::channel(CopyReport::default()));
         let count = async {
@@ -340,14 +340,14 @@ impl CopyRunner {
             tokio::select! {
                 biased;
                 changed = states.changed() => if changed.is_err() { return },
-                never = self.host.confirm(id), if works => match never {},
-                never = self.host.confirm_stop(id), if state == BotState::Stopped => match never {},
+                never = self.host.confirm(id), if works => never,
+                never = self.host.confirm_stop(id), if state == BotState::Stopped => never,
             }
         }
     }
 
     /// Replaces the copy's process whenever a deploy has come to it. A move ends first.
-    async fn deploy_in_turn(&self, id: CopyId, bot: &SupervisedBot) -> Infallible {
+    async fn deploy_in_turn(&self, id: CopyId, bot: &SupervisedBot) -> ! {
         loop {
             let turn = |copies: &Copies| {
                 (copies.deploying() == Some(id) && copies.rivals(id).next().is_none())

@@ -2,7 +2,7 @@
 //!
 //! The copy's task does that as in any deploy, so the order, the trial and the care for the bot's files are the same.
 
-use std::{convert::Infallible, future::pending};
+use std::future::pending;
 
 use tokio::{
     sync::{mpsc, watch},
@@ -20,8 +20,8 @@ impl Supervisor {
         host: &CopyHost,
         id: CopyId,
         bot: &SupervisedBot,
-    ) -> Infallible {
-        let Some(node) = &self.node else { return pending().await };
+    ) -> ! {
+        let Some(node) = &self.node else { pending::<!>().await };
         let bot_shard = host.copies().placed.get(&id).and_then(|copy| copy.bot_shard);
         let (shown, mut requests) = node.signs.deploys().listen(id, bot_shard);
         let mut number = 0;
@@ -30,13 +30,13 @@ impl Supervisor {
                 if number > 0 {
                     self.replace(host, bot, &shown, number).await;
                 }
-                pending::<Infallible>().await
+                pending::<!>().await
             };
             let next = async { requests.wait_for(|last| last.number > number).await.is_ok() };
             tokio::select! {
                 biased;
                 _ = next => {}
-                never = Box::pin(work) => match never {},
+                never = Box::pin(work) => never,
             }
             number = shown.borrow().number;
         }

@@ -25,12 +25,14 @@ pub(super) async fn ask_on(handle: RaftHandle) {
 }
 
 async fn ask_again_and_again(handle: &RaftHandle) {
-    for round in 0.. {
+    let mut round = 0;
+    loop {
         if ask(handle, round).await {
             handle.beat().tick(ASK_EVERY).await;
         } else {
             sleep(RETRY).await;
         }
+        round = round.wrapping_add(1);
     }
 }
 

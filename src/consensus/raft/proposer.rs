@@ -28,6 +28,7 @@ impl Proposer {
     }
 
     /// Proposes a command, and logs a refusal or a failure.
+    #[expect(clippy::result_unit_err, reason = "the cause is logged here, and callers need none")]
     pub async fn propose(&self, command: Command) -> Result<Outcome, ()> {
         let kind = command.kind();
         match self.raft.propose_in(self.term, command).await {

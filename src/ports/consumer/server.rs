@@ -1,7 +1,6 @@
 //! The port for consumers.
 
 use std::{
-    convert::Infallible,
     fmt,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -144,7 +143,7 @@ async fn serve(stream: TcpStream, shared: Arc<SharedServer>) {
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request| {
         let answer = admit(&shared, request);
-        async move { Ok::<_, Infallible>(answer) }
+        async move { Ok::<_, !>(answer) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

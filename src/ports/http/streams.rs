@@ -3,7 +3,7 @@
 //! A stream ends by itself before the time limit of its connection, and when the server stops. A browser's
 //! `EventSource` then reconnects, and sends the id of its last event, so it misses nothing.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension, Json, Router,
@@ -232,7 +232,7 @@ where
     let bounded = unfold((messages, place, stop), move |(mut messages, place, stop)| async move {
         let next = stop.run_until_cancelled(messages.next());
         let message = timeout_at(until, next).await.ok()???;
-        Some((Ok::<_, Infallible>(message), (messages, place, stop)))
+        Some((Ok::<_, !>(message), (messages, place, stop)))
     });
     let headers = [
         // Tells proxies to pass on each message at once.

@@ -1,6 +1,6 @@
 //! Finds out whether this node reaches one of Discord's hosts. It probes only while there is a doubt.
 
-use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -241,7 +241,7 @@ impl DiscordPath {
     }
 
     /// After each doubt, probes until there is an answer.
-    pub async fn run<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) -> Infallible {
+    pub async fn run<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) -> ! {
         loop {
             self.doubts.notified().await;
             let mut probes = FuturesUnordered::new();
@@ -313,7 +313,7 @@ mod tests {
         };
 
         tokio::select! {
-            never = path.run(probe) => match never {},
+            never = path.run(probe) => never,
             () = story => {}
         }
     }
@@ -342,7 +342,7 @@ mod tests {
         };
 
         tokio::select! {
-            never = path.run(probe) => match never {},
+            never = path.run(probe) => never,
             () = story => {}
         }
     }
@@ -391,7 +391,7 @@ mod tests {
         path.doubt();
 
         tokio::select! {
-            never = path.run(|| ready(false)) => match never {},
+            never = path.run(|| ready(false)) => never,
             () = path.urgent_loss() => {}
         }
 

@@ -81,7 +81,7 @@ impl<'a> GatewayConnection<'a> {
     }
 
     /// Serves one session after the other, until the connection ends.
-    async fn talk(&mut self) -> Result<std::convert::Infallible, BotDisconnect> {
+    async fn talk(&mut self) -> Result<!, BotDisconnect> {
         self.socket.is_starting = self.accepted.is_starting;
         let file = self.dispatched.as_ref().and_then(DispatchFile::name);
         self.socket.write(frames::gateway_hello(self.accepted.is_starting, file));

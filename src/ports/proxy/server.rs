@@ -1,7 +1,6 @@
 //! A port where bots connect as if it were Discord: the cluster's gateway, or the per-node port.
 
 use std::{
-    convert::Infallible,
     net::IpAddr,
     pin::pin,
     sync::{Arc, OnceLock},
@@ -307,7 +306,7 @@ async fn serve_requests(
         async move {
             let answer = shared.answer(request, from).await;
             drop(working);
-            Ok::<_, Infallible>(answer)
+            Ok::<_, !>(answer)
         }
     });
     let served = http1::Builder::new()

@@ -1,7 +1,6 @@
 //! The relay's loops on every node. Each has one job, so that one that waits for a commit delays no other.
 
 use std::{
-    convert::Infallible,
     path::Path,
     sync::{
         Arc,
@@ -46,10 +45,10 @@ impl Relay {
         let is_calm = AtomicBool::new(false);
         tokio::select! {
             () = self.0.stop.cancelled() => {}
-            never = self.follow_claims(&is_calm) => match never {},
-            never = self.commit_notes(&is_calm) => match never {},
-            never = self.end_abandoned(&is_calm) => match never {},
-            never = self.keep_time(&is_calm) => match never {},
+            never = self.follow_claims(&is_calm) => never,
+            never = self.commit_notes(&is_calm) => never,
+            never = self.end_abandoned(&is_calm) => never,
+            never = self.keep_time(&is_calm) => never,
         }
         self.backlogs().remove_marks();
     }
@@ -79,7 +78,7 @@ impl Relay {
     }
 
     /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
-    async fn follow_claims(&self, is_calm: &AtomicBool) -> Infallible {
+    async fn follow_claims(&self, is_calm: &AtomicBool) -> ! {
         let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
         let mut due = Instant::now();
         let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
@@ -126,7 +125,7 @@ impl Relay {
     }
 
     /// Tells the cluster which bot shards are so far behind that a move of their shards would cost them events.
-    async fn commit_notes(&self, is_calm: &AtomicBool) -> Infallible {
+    async fn commit_notes(&self, is_calm: &AtomicBool) -> ! {
         let named = |note: Option<&BacklogNote>| -> Vec<BotShard> {
             note.iter().flat_map(|it| &it.behind).map(|(bot_shard, _)| *bot_shard).collect()
         };
@@ -156,7 +155,7 @@ impl Relay {
 
     /// Ends the waits and claims of connections that this node no longer has. Also gives the events back to another kind
     /// of process, if one has asked and no process uses the gateway.
-    async fn end_abandoned(&self, is_calm: &AtomicBool) -> Infallible {
+    async fn end_abandoned(&self, is_calm: &AtomicBool) -> ! {
         loop {
             sleep_until(self.next_check(is_calm)).await;
             let claims = self.claims();
@@ -178,7 +177,7 @@ impl Relay {
     }
 
     /// While this node leads, ends claims and pauses whose time is over.
-    async fn keep_time(&self, is_calm: &AtomicBool) -> Infallible {
+    async fn keep_time(&self, is_calm: &AtomicBool) -> ! {
         let mut timers = ClaimTimers::default();
         loop {
             sleep_until(self.next_check(is_calm)).await;

@@ -179,7 +179,7 @@ fn is_id(segment: &str) -> bool {
 
 /// FNV-1a. All nodes must get the same result, in every version.
 pub(super) fn hash(parts: &[&str]) -> u64 {
-    let bytes = parts.iter().flat_map(|part| part.bytes().chain([b'/']));
+    let bytes = parts.iter().flat_map(|part| part.bytes().chain(*b"/"));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })

@@ -1,7 +1,5 @@
 //! The body of a request with a message: JSON, or a form with files.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, Method, Request, header};
@@ -18,7 +16,7 @@ pub(super) type Upload = (HeaderMap, Bytes);
 pub(super) async fn read(content_type: &str, bytes: Bytes) -> Option<(Value, Vec<Upload>)> {
     let (mut fields, mut files) = (Map::new(), Vec::new());
     if let Ok(boundary) = parse_boundary(content_type) {
-        let mut form = Multipart::new(stream::iter([Ok::<_, Infallible>(bytes)]), boundary);
+        let mut form = Multipart::new(stream::iter([Ok::<_, !>(bytes)]), boundary);
         while let Some(part) = form.next_field().await.ok()? {
             let name = part.name().unwrap_or_default().to_owned();
             if part.file_name().is_some() && name != "payload_json" {

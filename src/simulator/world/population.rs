@@ -151,7 +151,7 @@ impl Population {
         self.activity.clear();
         self.activity.extend(self.guilds.iter().map(activity));
         for place in 1..=self.activity.len() {
-            let parent = place + lowest_bit(place);
+            let parent = place + place.isolate_lowest_one();
             if parent <= self.activity.len() {
                 self.activity[parent - 1] += self.activity[place - 1];
             }
@@ -244,15 +244,11 @@ fn activity(guild: &Guild) -> u64 {
     if guild.unavailable || guild.id == HOME { 0 } else { weight.max(1) }
 }
 
-const fn lowest_bit(place: usize) -> usize {
-    place & place.wrapping_neg()
-}
-
 fn prefix_sum(tree: &[u64], mut place: usize) -> u64 {
     let mut sum = 0;
     while place > 0 {
         sum += tree[place - 1];
-        place -= lowest_bit(place);
+        place -= place.isolate_lowest_one();
     }
     sum
 }

@@ -1,7 +1,5 @@
 //! The way to Discord: TLS, proxies, and what `apolo doctor` finds out at its end.
 
-#![expect(clippy::unwrap_used, reason = "a helper that fails fails its test")]
-
 mod live;
 mod tls;
 mod tunnel;

@@ -1,7 +1,5 @@
 //! Tests that a growing bot gets more shards without an operator, also if Discord's sessions get different events.
 
-#![expect(clippy::unwrap_used, reason = "a helper that fails fails its test")]
-
 use std::{collections::BTreeMap, time::Duration};
 
 use apolo::{

@@ -1,6 +1,6 @@
 //! Tests every fault from a client's point of view.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use apolo::simulator::{
     Fault, Garbage, InjectError, Injection, Scenario, SessionEnd, Simulator, Url, When,
@@ -301,7 +301,7 @@ async fn garbage_in_the_session_comes_again_with_a_resume() {
     client.next().await;
     assert_eq!(client.next().await, deep);
     assert_eq!(client.json().await["s"], 36);
-    assert_eq!(simulator.truth().session(&session).unwrap().skipped, [26..=35]);
+    assert_eq!(simulator.truth().session(&session).unwrap().skipped, [RangeInclusive::new(26, 35)]);
 }
 
 #[tokio::test]

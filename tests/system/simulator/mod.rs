@@ -1,7 +1,5 @@
 //! Tests the simulator with a small client of its own.
 
-#![expect(clippy::unwrap_used, reason = "a helper that fails fails its test")]
-
 mod chat;
 mod client;
 mod commands;

@@ -1,7 +1,6 @@
 //! A bot that notes when each event arrives, and answers each command. It reconnects and resumes as libraries do.
 
 use std::{
-    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -169,7 +168,7 @@ impl BotShard {
         Some(connection)
     }
 
-    async fn serve(&mut self, connection: &mut Connection) -> Result<Infallible, Closed> {
+    async fn serve(&mut self, connection: &mut Connection) -> Result<!, Closed> {
         loop {
             let frame = connection.frame().await;
             drop(self.shared.running.read().await);

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     time::Duration,
 };
 
@@ -49,7 +48,7 @@ impl PathMonitor {
         join4(gateway, api, self.look(), self.exchange()).await;
     }
 
-    async fn exchange(&self) -> Infallible {
+    async fn exchange(&self) -> ! {
         loop {
             let voters = self.raft.members().borrow().voters.clone();
             let exchanges = join_all(voters.into_iter().map(|voter| self.paths.exchange(voter)));
@@ -61,7 +60,7 @@ impl PathMonitor {
         }
     }
 
-    async fn look(&self) -> Infallible {
+    async fn look(&self) -> ! {
         let mut links = LinkWatch::new(self.profile);
         let (mut received, mut told) = (Received::new(), Told::new());
         let mut losses = UrgentLosses::default();

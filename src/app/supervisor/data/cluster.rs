@@ -1,6 +1,6 @@
 //! Keeps the list up to date, saved and known to the cluster, and follows `apolo start --on`.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
@@ -24,7 +24,7 @@ const SAVE_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 impl Supervisor {
     /// Looks at the bot's files again and again, and saves the list when it changes.
-    pub(in crate::app::supervisor) async fn keep_data_list(&self, host: &CopyHost) -> Infallible {
+    pub(in crate::app::supervisor) async fn keep_data_list(&self, host: &CopyHost) -> ! {
         let looking = async {
             loop {
                 let revision = host.copies().revision;

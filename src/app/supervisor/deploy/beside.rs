@@ -1,8 +1,8 @@
 //! The actions of a deploy whose new process runs beside the old one.
 
 use std::{
-    convert::Infallible, future::pending, io, mem, os::unix::process::ExitStatusExt as _,
-    process::ExitStatus, time::Duration,
+    future::pending, io, mem, os::unix::process::ExitStatusExt as _, process::ExitStatus,
+    time::Duration,
 };
 
 use tokio::time::{sleep, timeout};
@@ -121,7 +121,7 @@ impl Supervision {
         tokio::select! {
             outcome = part(new) => outcome,
             () = obstacle => Outcome::Interrupted,
-            never = notice_kill(self.running.as_mut(), &self.supervisor, has_warned_of_kill) => match never {},
+            never = notice_kill(self.running.as_mut(), &self.supervisor, has_warned_of_kill) => never,
         }
     }
 
@@ -333,7 +333,7 @@ async fn notice_kill(
     old: Option<&mut StartedProcess>,
     supervisor: &Supervisor,
     has_warned: &mut bool,
-) -> Infallible {
+) -> ! {
     if let Some(old) = old
         && let Ok(status) = old.tree.process.wait().await
         && was_killed(status)

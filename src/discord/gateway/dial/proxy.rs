@@ -66,7 +66,7 @@ impl Proxy {
         };
         // `ALL_PROXY` counts only if the scheme's own variable has no usable value.
         let own = names.into_iter().find_map(|name| env::var(name).ok()).unwrap_or_default();
-        let is_own = Matcher::builder().all(own).build().intercept(&target).is_some();
+        let is_own = Matcher::builder().all(own).build_lossy().intercept(&target).is_some();
         Some(Self {
             source: if is_own { source } else { ProxySource::AllVariable },
             is_socks: !matches!(chosen.uri().scheme_str(), Some("http" | "https")),

@@ -1,6 +1,6 @@
 //! The frames of the WebSocket between a bot and this node, on both ports, and their constant payloads.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use futures_util::{StreamExt as _, stream::SplitStream};
 use hyper::upgrade::Upgraded;
@@ -77,7 +77,7 @@ pub(in crate::proxy) async fn listen(
     mut stream: SplitStream<Socket<impl AsyncRead + AsyncWrite + Unpin>>,
     frames: mpsc::Sender<BotFrame>,
     heard: impl Fn(bool),
-) -> Infallible {
+) -> ! {
     let mut close_code = None;
     while let Some(Ok(message)) = stream.next().await {
         heard(true);

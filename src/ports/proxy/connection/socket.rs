@@ -1,7 +1,7 @@
 //! A bot's WebSocket on the cluster's gateway. Writing never waits, so a session can always act, even if its process
 //! hangs. The session limits how much it writes ahead.
 
-use std::{convert::Infallible, future::pending};
+use std::future::pending;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream::SplitSink};
 use tokio::{
@@ -56,7 +56,7 @@ impl BotSocket {
     pub(in crate::proxy) fn new(
         socket: Socket<impl AsyncRead + AsyncWrite + Unpin>,
         compression: Compression,
-    ) -> (Self, impl Future<Output = Infallible>) {
+    ) -> (Self, impl Future<Output = !>) {
         let (sink, stream) = socket.split();
         let ((frames, incoming), (outgoing, to_write)) =
             (mpsc::channel(INCOMING_MAX), mpsc::unbounded_channel());
@@ -83,7 +83,7 @@ impl BotSocket {
                 biased;
                 // Reading comes first, because a write to a process that has ended can hide its close frame.
                 _ = rare => {}
-                never = write(sink, to_write) => match never {},
+                never = write(sink, to_write) => never,
             }
             pending().await
         })
@@ -168,7 +168,7 @@ impl BotSocket {
 async fn write(
     mut sink: SplitSink<Socket<impl AsyncRead + AsyncWrite + Unpin>, Message>,
     mut messages: mpsc::UnboundedReceiver<Message>,
-) -> Infallible {
+) -> ! {
     while let Some(message) = messages.recv().await
         && sink.feed(message).await.is_ok()
     {

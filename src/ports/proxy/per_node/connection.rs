@@ -124,7 +124,7 @@ impl<'a> PerNodeConnection<'a> {
         };
         tokio::select! {
             biased;
-            never = listening => match never {},
+            never = listening => never,
             () = connection.run() => {}
         }
     }

@@ -1,6 +1,6 @@
 //! A bot's WebSocket on the per-node port. Writing waits for the process, which is the only limit on what is sent ahead.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream::SplitSink};
 use tokio::{sync::mpsc, time::timeout};
@@ -25,10 +25,7 @@ pub(super) struct PerNodeSocket {
 impl PerNodeSocket {
     /// Returns the connection, and a future that reads from it. The future never ends, and must be polled together with
     /// everything else.
-    pub(super) fn new(
-        socket: Socket,
-        compression: Compression,
-    ) -> (Self, impl Future<Output = Infallible>) {
+    pub(super) fn new(socket: Socket, compression: Compression) -> (Self, impl Future<Output = !>) {
         let (sink, stream) = socket.split();
         let (frames, incoming) = mpsc::channel(INCOMING_MAX);
         (Self { sink, incoming, compression }, listen(stream, frames, drop))

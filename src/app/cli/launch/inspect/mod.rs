@@ -25,7 +25,6 @@ mod written;
 pub(super) use databases::Databases;
 
 use std::{
-    convert::Infallible,
     env, fs,
     future::pending,
     path::{Path, PathBuf},
@@ -78,7 +77,7 @@ impl Inspector {
         supervisor: Supervisor,
         reports: RunningReports,
         databases: Databases,
-    ) -> Infallible {
+    ) -> ! {
         let mut folder = BotFolder::new(bot_folder().into(), self.data_dir.clone());
         let (mut built, mut had_new_token) = (BuiltCode::default(), false);
         let (mut last_deploy, mut had_copy) = (host.copies().deploy, false);
@@ -117,7 +116,7 @@ impl Inspector {
                 ((folder, built), signs, written, running.show_launcher())
             };
             let Ok((scanned, signs, written, has_launcher)) = spawn_blocking(scan).await else {
-                return pending().await;
+                pending::<!>().await;
             };
             (folder, built) = scanned;
             if !std::mem::replace(&mut had_new_token, signs.has_new_token) && had_new_token {

@@ -21,7 +21,7 @@ async fn with_a_peer(broken: &str, working: &str) -> (Endpoint, Paths, JoinSet<(
         sleep(Duration::from_millis(10)).await;
     }
     let (mut tasks, path, reporting) = (JoinSet::new(), own.api.clone(), own.clone());
-    tasks.spawn(async move { match path.run(|| ready(false)).await {} });
+    tasks.spawn(async move { path.run(|| ready(false)).await });
     tasks.spawn(async move {
         let _network = network;
         loop {

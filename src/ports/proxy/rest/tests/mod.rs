@@ -2,7 +2,7 @@
 
 mod detours;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -64,7 +64,7 @@ async fn endpoint(discord: &str) -> Endpoint {
             connections.spawn(async move {
                 let service = service_fn(|request| {
                     let rest = Arc::clone(&rest);
-                    async move { Ok::<_, Infallible>(rest.answer(request).await) }
+                    async move { Ok::<_, !>(rest.answer(request).await) }
                 });
                 let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
             });
