@@ -27,6 +27,9 @@ jobs:
             ~/.cargo/registry
             target
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       # Red-DiscordBot, which the tests run, supports no later version.
       - uses: actions/setup-python@v7
         with:
@@ -51,7 +54,7 @@ jobs:
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
       - uses: actions/setup-node@v7
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"

@@ -16,6 +16,9 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - uses: actions/setup-python@v7
         with:
           python-version: "3.11"

@@ -34,7 +34,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v7
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
@@ -67,7 +67,7 @@ jobs:
       - name: Install the packages on Alpine, and run a node
         if: matrix.musl
         run: |
-          docker run --rm --volume "$PWD/dist:/dist:ro" --workdir /srv node:22-alpine \
+          docker run --rm --volume "$PWD/dist:/dist:ro" --workdir /srv node:26-alpine \
             sh -ec 'npm install --no-save /dist/apolo-gateway-*.tgz; node_modules/.bin/apolo --version'
           docker run --rm --volume "$PWD/dist:/dist:ro" python:3.12-alpine \
             sh -ec 'pip install /dist/apolo_gateway-*.whl; apolo dev --for 10s'
