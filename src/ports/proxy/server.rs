@@ -454,7 +454,8 @@ impl EndpointState {
                 GatewayConnection::serve(gateway, socket, accepted).await
             }
             Some(Behind::Node(hub)) => {
-                PerNodeConnection::serve(hub, socket, accepted, self.rest.answered()).await;
+                let (answered, last_login) = (self.rest.answered(), self.rest.last_login());
+                PerNodeConnection::serve(hub, socket, accepted, answered, last_login).await;
             }
             None => {}
         }

@@ -65,6 +65,12 @@ impl Library {
         self != Self::Python
     }
 
+    /// Whether the library may report a leave for each guild in its cache that READY does not name. discord.js does so
+    /// from 14.29 on, and its IDENTIFY does not show the version. Many bots then delete that guild's data.
+    pub(in crate::proxy) fn leaves_unnamed_guilds(self) -> bool {
+        self == Self::DiscordJs
+    }
+
     /// The data of a GUILD_UPDATE that must follow an event, to correct the cache of discord.js 14.
     ///
     /// - A process that outlives its node may get the creation of a channel twice. discord.js then has the channel in

@@ -50,8 +50,19 @@ impl Ready {
         &self,
         guilds: impl IntoIterator<Item = GuildId>,
     ) -> Option<String> {
+        self.adding(guilds, [])
+    }
+
+    /// The same for a running process of discord.js, which reports a leave for each guild that READY does not name. The
+    /// `kept` guilds have only their id, so they don't become unavailable.
+    pub(in crate::proxy) fn adding(
+        &self,
+        guilds: impl IntoIterator<Item = GuildId>,
+        kept: impl IntoIterator<Item = GuildId>,
+    ) -> Option<String> {
         let mut ready: BTreeMap<&str, Box<RawValue>> = serde_json::from_str(&self.discords).ok()?;
-        let guilds: Vec<_> = guilds.into_iter().map(unavailable).collect();
+        let mut guilds: Vec<_> = guilds.into_iter().map(unavailable).collect();
+        guilds.extend(kept.into_iter().map(|guild| json!({ "id": guild.0.to_string() })));
         let own = [
             ("v", json!(VERSION)),
             ("session_id", json!(self.session)),

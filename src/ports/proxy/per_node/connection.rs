@@ -79,6 +79,9 @@ pub(in crate::proxy) struct PerNodeConnection<'a> {
     has_token: bool,
     /// The cluster's shards at the last IDENTIFY.
     pub(super) set: ShardSet,
+    pub(super) connected: Instant,
+    /// The last request for the gateway's URL before this connection, by any process.
+    pub(super) last_login: Option<Instant>,
 }
 
 /// Why a session ends while its connection goes on.
@@ -103,6 +106,7 @@ impl<'a> PerNodeConnection<'a> {
         socket: Socket,
         accepted: Accepted<'a>,
         answered: broadcast::Receiver<u64>,
+        last_login: Option<Instant>,
     ) {
         let Accepted { compression, url, busy, stop, .. } = accepted;
         let (socket, listening) = PerNodeSocket::new(socket, compression);
@@ -121,6 +125,8 @@ impl<'a> PerNodeConnection<'a> {
             lent,
             calls,
             has_token: false,
+            connected: Instant::now(),
+            last_login,
         };
         tokio::select! {
             biased;

@@ -1,6 +1,6 @@
 //! Sends a bot its guilds: all of them after READY, and later those of shards that move to this node.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, interval};
@@ -29,6 +29,10 @@ const READ_AT_ONCE: usize = 16;
 /// megabyte.
 const BATCH: usize = 32;
 
+/// How long after its request for the gateway's URL a new process identifies at the latest. discord.js waits up to 7 s
+/// between two of its shards.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
+
 impl PerNodeConnection<'_> {
     /// Sends READY and each guild.
     pub(super) async fn begin(
@@ -51,7 +55,9 @@ impl PerNodeConnection<'_> {
         let mut session =
             PerNodeSession::new(ready, subscription, known, waiting, shards, group, Instant::now());
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
-        let Some(ready) = session.ready(&ids) else {
+        let kept = self.guilds_to_keep(library, share, &ids);
+        let named: Vec<_> = ids.iter().chain(&kept).copied().collect();
+        let Some(ready) = session.ready(&named) else {
             warn!("Discord's READY can't be read, so no bot can be served");
             return Err(BotDisconnect::Refused(4000, "the node has no READY"));
         };
@@ -76,17 +82,22 @@ impl PerNodeConnection<'_> {
         for copy in copies {
             copy.review(&mut session.known).await;
         }
+        for guild in &kept {
+            self.socket.feed(session.guild(*guild, None)).await?;
+            self.hear_all(Some(&mut session)).await?;
+        }
         if library.keeps_guilds() {
             // The process may still have guilds of shards that were on this node earlier. They are marked as
             // unavailable. This comes last, because Eris is not ready while it knows of unavailable guilds.
-            for guild in self.outdated_guilds(share, &ids) {
+            let outdated = self.outdated_guilds(share, &ids);
+            for guild in outdated.into_iter().filter(|guild| !kept.contains(guild)) {
                 self.socket.feed(session.outage(guild)).await?;
                 self.hear_all(Some(&mut session)).await?;
             }
         }
         session.told_guilds();
         self.socket.flush().await?;
-        self.hub.claims.with_record(share, |record| record.has_begun = true);
+        self.hub.claims.with_record(share, |record| record.began = Some(Instant::now()));
         Ok(session)
     }
 
@@ -117,11 +128,32 @@ impl PerNodeConnection<'_> {
         Ok(())
     }
 
+    /// The guilds that READY must name besides those that are `sent`, or a running process would report that the bot has
+    /// left them. A new process gets none, because they would stay in its cache.
+    fn guilds_to_keep(
+        &self,
+        library: Library,
+        share: ShardShare,
+        sent: &[GuildId],
+    ) -> BTreeSet<GuildId> {
+        let began = self.hub.claims.with_record(share, |record| record.began);
+        if !library.leaves_unnamed_guilds()
+            || is_new_process(self.last_login, began, self.connected)
+        {
+            return BTreeSet::new();
+        }
+        let mut kept = self.hub.sources(share).guilds_everywhere();
+        for guild in sent {
+            kept.remove(guild);
+        }
+        kept
+    }
+
     /// The guilds that a process may have in its cache, although they are not among those that it was just `sent`.
     fn outdated_guilds(&self, share: ShardShare, sent: &[GuildId]) -> Vec<GuildId> {
         let mut outdated = self.hub.sources(share).guilds_elsewhere();
         // The first process may have outlived the node. A bot on another node has reported the leaves since then.
-        if !self.hub.claims.with_record(share, |record| record.has_begun) {
+        if self.hub.claims.with_record(share, |record| record.began.is_none()) {
             let mut left = self.hub.guilds_left(share);
             for guild in sent {
                 left.remove(guild);
@@ -188,17 +220,25 @@ impl PerNodeConnection<'_> {
         let (bot, total) = (session.bot(), hub.known_total().await);
         let with_members = session.known.library.gets_members(hub.intents());
         let read = |shown| read(shown, with_members);
+        let announced = session.announce(guilds.iter().map(|shown| shown.guild));
+        if !announced.is_empty()
+            && let Some(ready) = session.ready_adding(&announced)
+        {
+            self.socket.feed(ready).await?;
+            self.until_ready_is_read(session).await?;
+            // These are as many as the process has guilds. Between the batches, they would hold up all events.
+            while let Some(payload) = session.next_own() {
+                self.socket.feed(payload).await?;
+                self.hear_all(Some(session)).await?;
+            }
+        }
         for batch in guilds.chunks(BATCH) {
             let read = stream::iter(batch.to_vec()).map(read).buffered(READ_AT_ONCE);
             let mut batch: Vec<_> = read.collect().await;
             for (guild, data) in &mut batch {
                 *data = data.take().map(|data| self.calls.end_stray(*guild, data, &bot, total));
             }
-            if let Some(ready) = session.announce(&batch) {
-                self.socket.feed(ready).await?;
-                self.until_ready_is_read(session).await?;
-            }
-            for payload in session.introduce(&batch) {
+            for payload in session.introduce(&batch, &announced) {
                 self.socket.feed(payload).await?;
             }
             self.hear_all(Some(session)).await?;
@@ -218,8 +258,33 @@ impl PerNodeConnection<'_> {
     }
 }
 
+/// Whether the process that has `connected` is new. A process of discord.js asks for the gateway's URL only when it logs
+/// in, and not when it identifies again. `began` is when the last session with its shards has begun.
+fn is_new_process(last_login: Option<Instant>, began: Option<Instant>, connected: Instant) -> bool {
+    last_login.is_some_and(|login| {
+        connected < login + LOGIN_TIME_MAX && began.is_none_or(|began| began < login)
+    })
+}
+
 /// The data of a guild's GUILD_CREATE. `None` if the guild is unavailable or gone.
 async fn read(shown: GuildAtSequence, with_members: bool) -> (GuildId, Option<String>) {
     let data = shown.reader.guild_for_bot(shown.guild, shown.before, with_members).await;
     (shown.guild, data.and_then(ready::introduction))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_new_only_right_after_a_login_that_no_session_has_followed() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+
+        assert!(is_new_process(Some(at(5)), None, at(6)));
+        assert!(is_new_process(Some(at(5)), Some(at(1)), at(6)));
+        assert!(!is_new_process(None, None, at(6)), "it has outlived the node");
+        assert!(!is_new_process(Some(at(5)), Some(at(6)), at(7)), "it identifies again");
+        assert!(!is_new_process(Some(at(5)), None, at(35)), "the login was another's");
+    }
 }

@@ -1,7 +1,7 @@
 //! Tracks which shards and guilds a bot's process knows, and decides which events it gets. Pure.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     time::Duration,
 };
 
@@ -30,7 +30,7 @@ pub(super) struct ProcessCache {
     pub(super) library: Library,
     shards: BTreeMap<ShardId, KnownShard>,
     /// The guilds, and whether the process considers them unavailable.
-    guilds: HashMap<GuildId, bool>,
+    guilds: BTreeMap<GuildId, bool>,
     /// When guilds last changed in a way that only a new READY can show.
     changed: Option<Instant>,
 }
@@ -158,6 +158,11 @@ impl ProcessCache {
         self.guilds.insert(guild, is_unavailable);
     }
 
+    /// The guilds in the process's cache, available or not.
+    pub(super) fn guilds(&self) -> impl Iterator<Item = GuildId> {
+        self.guilds.keys().copied()
+    }
+
     /// What must be sent before the guild's GUILD_CREATE. `None` if only a new READY helps.
     pub(super) fn prelude(&self, guild: GuildId) -> Option<Prelude> {
         match self.guilds.get(&guild) {
@@ -183,7 +188,7 @@ impl ProcessCache {
         let is_left = |guild: &GuildId, _: &mut bool| {
             shard_for_guild(*guild, total) == shard && !named.contains(guild)
         };
-        self.guilds.extract_if(is_left).map(|(guild, _)| guild).collect()
+        self.guilds.extract_if(.., is_left).map(|(guild, _)| guild).collect()
     }
 
     /// Records that guilds have changed in a way that only a new READY can show.
@@ -240,14 +245,11 @@ impl ProcessCache {
             .guilds
             .iter_mut()
             .filter(|(guild, is_unavailable)| !**is_unavailable && is_meant(**guild));
-        let mut left: Vec<_> = left
-            .map(|(guild, is_unavailable)| {
-                *is_unavailable = true;
-                *guild
-            })
-            .collect();
-        left.sort_unstable();
-        left
+        left.map(|(guild, is_unavailable)| {
+            *is_unavailable = true;
+            *guild
+        })
+        .collect()
     }
 
     /// Whether the process still needs this shard's guilds.

@@ -14,7 +14,6 @@ use super::known::EventSummary;
 use crate::groups::TakenEvent;
 use crate::proxy::guilds::ready::{Availability, availability};
 use apolo_base::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, Unpoisoned as _};
-use apolo_shards::bot::DeliveryPoint;
 
 /// The guilds in the last READY of each shard.
 #[derive(Clone, Debug, Default)]
@@ -67,10 +66,15 @@ impl NamedGuilds {
     }
 
     /// The guilds of a shard that READY has named, and whose data has not come yet.
-    pub(super) fn awaited(&self, point: &DeliveryPoint) -> Vec<GuildId> {
+    pub(super) fn awaited(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        session: SessionNumber,
+    ) -> Vec<GuildId> {
         let shards = self.lock();
-        let run = ShardRun { epoch: point.epoch, session: point.session };
-        let named = shards.get(&point.shard).filter(|it| it.run == run);
+        let run = ShardRun { epoch, session };
+        let named = shards.get(&shard).filter(|it| it.run == run);
         let guilds = named.into_iter().flat_map(|named| &named.guilds);
         guilds.filter(|(_, stage)| **stage == Stage::Awaited).map(|(guild, _)| *guild).collect()
     }

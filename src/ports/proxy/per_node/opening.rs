@@ -231,6 +231,14 @@ impl Sources<'_> {
         guilds.take(ELSEWHERE_MAX).collect()
     }
 
+    /// All guilds in the process's share, on whichever node.
+    pub(super) fn guilds_everywhere(&self) -> BTreeSet<GuildId> {
+        let state = Arc::clone(&self.states.borrow());
+        let is_shared = |shard: ShardId| !shard.is_side() && self.share.has(shard);
+        let counts = state.guild_counts().iter().filter(|(shard, _)| is_shared(**shard));
+        counts.flat_map(|(_, counts)| counts.guilds()).map(|size| size.guild).collect()
+    }
+
     /// A shard's READY, and whether the node has all guilds of the shard. A node that had the shard earlier may still
     /// have old ones.
     async fn ready(&self, shard: ShardId) -> Option<(String, bool)> {
@@ -374,7 +382,7 @@ impl Gathered {
             // When Discord repeats events, the guild copy can already contain later joins and leaves.
             let mut there = point.guilds.ids_before(point.taken.next()).await;
             // As at Discord, a guild that is late is named, and unavailable until it comes.
-            there.extend(self.named.awaited(point));
+            there.extend(self.named.awaited(point.shard, point.epoch, point.session));
             let later = self.introduced_after(point);
             there.extend(later.keys());
             for guild in firsts.guilds(point, there) {

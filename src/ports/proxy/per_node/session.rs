@@ -1,7 +1,7 @@
 //! A bot's session with this node. It decides what the bot's process gets next, and tracks what it has handled.
 
 use std::{
-    collections::{HashSet, VecDeque},
+    collections::{BTreeSet, HashSet, VecDeque},
     time::Duration,
 };
 
@@ -192,9 +192,24 @@ impl PerNodeSession {
     /// The payload of a READY with these guilds. `None` if Discord's READY can't be read.
     pub(super) fn ready(&mut self, guilds: &[GuildId]) -> Option<String> {
         let ready = self.ready.naming(guilds.iter().copied())?;
-        let payload = self.own("READY", &ready);
+        Some(self.own_ready(&ready))
+    }
+
+    /// The payload of another READY, which adds these guilds to a running process. Their data must follow.
+    pub(super) fn ready_adding(&mut self, added: &BTreeSet<GuildId>) -> Option<String> {
+        let kept: Vec<_> = self.known.guilds().filter(|guild| !added.contains(guild)).collect();
+        let ready = self.ready.adding(added.iter().copied(), kept.iter().copied())?;
+        // discord.js joins no voice channel until each guild of READY has come. This payload counts for that, and changes
+        // nothing in a guild that it has.
+        let has_come = |guild| ("GUILD_CREATE", unavailable(guild).to_string());
+        self.ahead.extend(kept.into_iter().map(has_come));
+        Some(self.own_ready(&ready))
+    }
+
+    fn own_ready(&mut self, ready: &str) -> String {
+        let payload = self.own("READY", ready);
         self.ready_position = self.journal.position();
-        Some(payload)
+        payload
     }
 
     /// Whether the process has read the last READY.
@@ -214,19 +229,27 @@ impl PerNodeSession {
         }
     }
 
-    /// The READY that must come before [`PerNodeSession::introduce`], if the library needs one for these guilds.
-    pub(super) fn announce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Option<String> {
-        let named = guilds.iter().map(|(guild, _)| *guild);
-        let named: Vec<_> =
-            named.filter(|guild| self.known.prelude(*guild) == Some(Prelude::Ready)).collect();
-        if named.is_empty() { None } else { self.ready(&named) }
+    /// Returns those of these guilds that the next READY must add. From now on, they count as unavailable.
+    pub(super) fn announce(&mut self, guilds: impl Iterator<Item = GuildId>) -> BTreeSet<GuildId> {
+        let announced: BTreeSet<_> =
+            guilds.filter(|guild| self.known.prelude(*guild) == Some(Prelude::Ready)).collect();
+        for guild in &announced {
+            self.known.add_guild(*guild, true);
+        }
+        announced
     }
 
     /// The payloads that add guilds to a running bot, without its library reporting them as newly joined.
-    pub(super) fn introduce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Vec<String> {
+    pub(super) fn introduce(
+        &mut self,
+        guilds: &[(GuildId, Option<String>)],
+        announced: &BTreeSet<GuildId>,
+    ) -> Vec<String> {
         let mut payloads = Vec::new();
         for (guild, data) in guilds {
-            if data.is_some() && self.known.prelude(*guild) == Some(Prelude::Outage) {
+            let needs_outage =
+                self.known.prelude(*guild) == Some(Prelude::Outage) && !announced.contains(guild);
+            if data.is_some() && needs_outage {
                 payloads.push(self.outage(*guild));
             }
             payloads.push(self.guild(*guild, data.as_deref()));
@@ -243,11 +266,17 @@ impl PerNodeSession {
         dispatch(name, self.journal.next_own_sequence(), data)
     }
 
+    /// The next of the payloads that the endpoint has created itself. They go before all events.
+    pub(super) fn next_own(&mut self) -> Option<String> {
+        let (name, data) = self.ahead.pop_front()?;
+        Some(self.own(name, &data))
+    }
+
     /// The next payload for the process. `None` if there is none that it may get now.
     pub(super) fn next(&mut self, now: Instant) -> Option<String> {
         loop {
-            if let Some((name, data)) = self.ahead.pop_front() {
-                return Some(self.own(name, &data));
+            if let Some(payload) = self.next_own() {
+                return Some(payload);
             }
             if let Some(group) = &mut self.group {
                 if self.journal.is_empty() {
@@ -288,10 +317,15 @@ impl PerNodeSession {
         match self.known.judge(summary, now) {
             Verdict::Send => self.send(taken),
             Verdict::SendAfter(prelude, guild) => {
+                let ((shard, session, _), epoch) = (taken.place(), taken.epoch());
                 self.again.push_front(taken);
                 match prelude {
                     Prelude::Outage => Some(self.outage(guild)),
-                    Prelude::Ready => self.ready(&[guild]),
+                    Prelude::Ready => {
+                        // Each READY names all guilds, so this one also brings those that the shard still awaits.
+                        self.announce(self.named.awaited(shard, epoch, session).into_iter());
+                        self.ready_adding(&BTreeSet::from([guild]))
+                    }
                 }
             }
             Verdict::PassOver => {

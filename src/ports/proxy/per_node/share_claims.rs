@@ -63,8 +63,8 @@ enum ClaimState {
 #[derive(Debug, Default)]
 pub(super) struct ShareRecord {
     pub(super) suspects: Suspects,
-    /// Whether a process has got its guilds since the node started.
-    pub(super) has_begun: bool,
+    /// When a process last got its guilds, since the node started.
+    pub(super) began: Option<Instant>,
     /// Whether Discord shows a presence that a process has set.
     pub(super) has_presence: bool,
     /// The intents that the last process has asked for.

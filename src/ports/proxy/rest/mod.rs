@@ -11,7 +11,7 @@ mod route;
 mod tests;
 mod way;
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Mutex, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use http_body_util::Either;
@@ -27,7 +27,7 @@ use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use apolo_base::log::warn;
-use apolo_base::model::Token;
+use apolo_base::model::{Token, Unpoisoned as _};
 use apolo_discord::gateway::{InteractionStage, RefusedUrl};
 use apolo_shards::held::is_marked;
 use forward::Forward;
@@ -88,6 +88,7 @@ pub(super) struct Rest {
     answered: broadcast::Sender<u64>,
     shards: Recommendation,
     pub(super) last_refusal: LastRefusal,
+    last_login: Mutex<Option<Instant>>,
     /// Whether its requests give way to those of the bot.
     is_spare: bool,
 }
@@ -119,6 +120,7 @@ impl Rest {
             answered,
             shards,
             last_refusal,
+            last_login: Mutex::default(),
             is_spare: false,
         })
     }
@@ -132,6 +134,11 @@ impl Rest {
     /// another process, because a second answer is an error.
     pub(super) fn answered(&self) -> broadcast::Receiver<u64> {
         self.answered.subscribe()
+    }
+
+    /// When the bot was last answered at `GET /gateway/bot`, with which a process begins its login.
+    pub(super) fn last_login(&self) -> Option<Instant> {
+        *self.last_login.lock().unpoisoned()
     }
 
     /// Answers all requests except those for a WebSocket. If the client disconnects, the future is dropped, which also
@@ -153,7 +160,9 @@ impl Rest {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),
             Route::GatewayBot => {
-                self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await
+                let answer = self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await;
+                *self.last_login.lock().unpoisoned() = Some(Instant::now());
+                answer
             }
             Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
             Route::Discord => {
