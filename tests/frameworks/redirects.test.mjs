@@ -17,7 +17,7 @@ const python = here('.venv/bin/python');
 const inNode = (client) => [client, [process.execPath, here('probes/request.cjs'), client]];
 const aiohttp = ['aiohttp', [python, here('probes/request.py')]];
 
-const REST_CLIENTS = ['fetch', 'undici', 'undiciWithAgent', 'httpWithUrl', 'httpWithOptions', 'httpImported', 'worker'];
+const REST_CLIENTS = ['fetch', 'undici', 'latestUndici', 'undiciWithAgent', 'httpWithUrl', 'httpWithOptions', 'httpImported', 'worker'];
 const WEBSOCKET_CLIENTS = ['ws', 'undiciWebSocket'];
 
 /** Far more than a probe needs on a busy machine. */

@@ -16,6 +16,7 @@ const refusal = (socket) => new Promise((resolve) => socket.addEventListener('er
 const CLIENTS = {
   fetch: async (url) => (await fetch(url)).text(),
   undici: async (url) => (await require('undici').request(url)).body.text(),
+  latestUndici: async (url) => (await require('undici-latest').request(url)).body.text(),
   undiciWithAgent: async (url) => {
     const { Agent, request } = require('undici');
     await (await request(url, { dispatcher: new Agent() })).body.text();
@@ -24,7 +25,8 @@ const CLIENTS = {
     const { ProxyAgent, request } = require('undici');
     await (await request(url, { dispatcher: new ProxyAgent(process.env.HTTP_PROXY) })).body.text();
   },
-  fetchWithProxy: async (url) => (await fetch(url, { dispatcher: new (require('undici').EnvHttpProxyAgent)() })).text(),
+  // The `fetch` of Node.js takes no dispatcher of the undici that discord.js brings.
+  fetchWithProxy: async (url) => (await fetch(url, { dispatcher: new (require('undici-latest').EnvHttpProxyAgent)() })).text(),
   // As global-agent and NODE_USE_ENV_PROXY do.
   httpWithProxy: (url) => {
     const { hostname, port } = new URL(process.env.HTTP_PROXY);
