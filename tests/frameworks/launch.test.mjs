@@ -138,6 +138,38 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
     for (const script of scripts) assert.match(await shell(stage, script), /ws:\/\/.*own/, script);
   });
 
+  it('beside the NODE_OPTIONS of an --env-file, unless the variable is set too', async (test) => {
+    const stage = await arrange(test);
+    writeFileSync(join(stage.folder, 'my options'), '# Options\r\nNODE_OPTIONS="--title=own"\r\n');
+    writeFileSync(join(stage.folder, 'other'), '# No NODE_OPTIONS here\nA=1\n');
+
+    const joined = await shell(stage, 'node --env-file="my options" --env-file-if-exists=none --env-file=other ask.cjs');
+    const apart = await shell(stage, 'node -r fs --env-file "my options" ask.cjs');
+    const overruled = await shell(stage, 'NODE_OPTIONS=--title=set node --env-file="my options" ask.cjs');
+
+    assert.match(joined, /ws:\/\/.*" --title=own$/m);
+    assert.match(apart, /ws:\/\/.*" --title=own$/m);
+    assert.match(overruled, /ws:\/\/.*" --title=set$/m);
+  });
+
+  it('and report held files under --permission, which still forbids other folders', async (test) => {
+    const stage = await arrange(test);
+    const [reports, coins] = [join(stage.folder, 'reports'), join(stage.folder, 'coins.json')];
+    mkdirSync(reports);
+    // With this file, the bot counts as connected.
+    writeFileSync(join(reports, 'writes'), '');
+    writeFileSync(coins, '{}');
+    const bot = `fs.writeFileSync('coins.json', fs.readFileSync('coins.json')); console.log(process.permission.has('fs.write', '.'))`;
+    const command = ['node', '--permission', `--allow-fs-read=${coins}`, `--allow-fs-write=${coins}`, '-e', bot];
+    const variables = { APOLO_GATEWAY_URL: `127.0.0.1:${stage.ports.gateway}`, APOLO_PROCESS_REPORTS: reports };
+
+    stage.start('bot', ['exec', '--', ...command], variables, { cwd: stage.folder });
+
+    assert.match((await stage.ended('bot')).output, /^false$/m);
+    assert.equal(readFileSync(join(reports, 'held'), 'utf8'), `${coins}\n`);
+    assert.match(await shell(stage, 'node ask.cjs --permission'), /ws:\/\//, "it is the bot's own argument");
+  });
+
   it('after a cleaning, and by a child that outlives apolo', async (test) => {
     const stage = await arrange(test);
     const clean = 'rm -r apolo-launch-* cache; until [ -e "$APOLO_SCRIPTS/sitecustomize.py" ]; do sleep 0.1; done';

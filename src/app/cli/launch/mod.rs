@@ -94,7 +94,7 @@ impl BotCommand {
             .help("Set TMPDIR to a directory that this user may write to.")
         })?;
         let mut variables = scripts.variables(&own);
-        if !words.first().is_some_and(|program| scripts::is_runtime(program)) {
+        if scripts::needs_shims(&words) {
             variables.extend(scripts.path_with_shims(&own));
         }
         // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.

@@ -122,6 +122,14 @@ pub(super) fn is_runtime(program: &OsStr) -> bool {
     matches!(name, "node" | "nodejs" | "bun" | "deno" | "python")
 }
 
+/// Whether a command may be a start script, or has an option of Node.js that `shim.sh` has to complete.
+pub(super) fn needs_shims(words: &[OsString]) -> bool {
+    let is_completed = |word: &OsString| {
+        word == "--permission" || word.as_encoded_bytes().starts_with(b"--env-file")
+    };
+    !words.first().is_some_and(|program| is_runtime(program)) || words.iter().any(is_completed)
+}
+
 /// Lets the Python of the active virtual environment, and of those in this folder, find the scripts without
 /// `PYTHONPATH`. A start script runs it by its path or activates it, so no shim comes between.
 pub(super) fn hook_virtual_environments(folder: &Path, own: &Environment) {

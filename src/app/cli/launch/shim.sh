@@ -7,6 +7,42 @@ if [ -n "$APOLO_SCRIPTS" ]; then
   case $PYTHONPATH: in "$APOLO_SCRIPTS":*) ;; *) export PYTHONPATH="$APOLO_SCRIPTS${PYTHONPATH:+:$PYTHONPATH}" ;; esac
 fi
 
+# Two options of Node.js would clash with the scripts. Its options end at the first word without a dash.
+if [ -n "$APOLO_SCRIPTS" ] && { [ "${0##*/}" = node ] || [ "${0##*/}" = nodejs ]; }; then
+  apolo_option= apolo_options= apolo_from_file=
+  for apolo_word; do
+    case $apolo_option$apolo_word in
+      --env-file | --env-file-if-exists | -r | --require | --import | --allow-fs-read | --allow-fs-write)
+        apolo_option=$apolo_word=
+        continue
+        ;;
+      --env-file=* | --env-file-if-exists=*)
+        apolo_word=$apolo_option$apolo_word
+        if grep -qs NODE_OPTIONS -- "${apolo_word#*=}"; then
+          apolo_read='util.parseEnv(fs.readFileSync(process.argv[1], "utf8")).NODE_OPTIONS ?? process.argv[2]'
+          apolo_from_file=$(NODE_OPTIONS= '@PROGRAM@' -p "$apolo_read" -- "${apolo_word#*=}" "$apolo_from_file" </dev/null 2>/dev/null)
+        fi
+        ;;
+      --permission) apolo_options=--permission ;;
+      --) break ;;
+      -*) ;;
+      *) break ;;
+    esac
+    apolo_option=
+  done
+  # A variable wins over the file, so the file's options would be lost if apolo alone has set it.
+  if [ -n "$apolo_from_file" ] && [ "${NODE_OPTIONS% }" = "$APOLO_NODE_OPTION" ]; then
+    export NODE_OPTIONS="$APOLO_NODE_OPTION $apolo_from_file"
+  fi
+  # Without its folders, the script could not be loaded, or not report the files that the bot holds.
+  case " $apolo_options $NODE_OPTIONS " in *" --permission "*)
+    set -- "--allow-fs-read=$APOLO_SCRIPTS" "$@"
+    for apolo_folder in "$APOLO_REPORTS" "$APOLO_PROCESS_REPORTS" "$APOLO_ALIVE_DIR"; do
+      [ -z "$apolo_folder" ] || set -- "--allow-fs-read=$apolo_folder" "--allow-fs-write=$apolo_folder" "$@"
+    done
+  esac
+fi
+
 # This folder leaves the PATH, or a version manager's shim could lead back here. The scripts add it again for children.
 apolo_rest=$PATH:
 PATH=
