@@ -454,8 +454,14 @@ impl EndpointState {
                 GatewayConnection::serve(gateway, socket, accepted).await
             }
             Some(Behind::Node(hub)) => {
-                let (answered, last_login) = (self.rest.answered(), self.rest.last_login());
-                PerNodeConnection::serve(hub, socket, accepted, answered, last_login).await;
+                PerNodeConnection::serve(
+                    hub,
+                    socket,
+                    accepted,
+                    self.rest.answered(),
+                    &self.rest.notes,
+                )
+                .await;
             }
             None => {}
         }

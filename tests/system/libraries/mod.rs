@@ -49,4 +49,5 @@ mod restarts;
 mod service;
 mod stage;
 mod trial;
+mod unnamed_guilds;
 mod voice;

@@ -17,7 +17,7 @@ fn many_tiny_guilds() -> Options {
     Options { guilds: 300, tiny_guilds: true, ..small_bot(3, 0.0) }
 }
 
-fn move_shard(stage: &Stage, shard: ShardId, to: usize) {
+pub(super) fn move_shard(stage: &Stage, shard: ShardId, to: usize) {
     let moved = stage.nodes.apolo(0, &["move", &shard.0.to_string(), &name(to)]);
     assert!(moved.status.success(), "{}", said(&moved));
 }
@@ -96,41 +96,6 @@ async fn guilds_move_between_bots(stage: Stage, script: Script) {
 }
 
 for_each_library!(a_bot_follows_a_shard_to_another_node);
-
-/// discord.js reports a leave for each guild in its cache that the READY of a new session does not name.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_js_bot_that_outlives_its_node_leaves_no_guild_that_has_moved() {
-    let script = Script("bot_discordjs.mjs");
-    if !script.can_run() {
-        return;
-    }
-    let mut stage = Stage::pair(Port::PerNode, small_bot(3, 0.0)).await;
-    stage.nodes.are_whole().await;
-    let mut bots = [script.start(&stage.url(0)), script.start(&stage.url(1))];
-    for bot in &mut bots {
-        bot.ready().await;
-    }
-    // The node with two shards gives one away, so that the cluster has nothing to balance.
-    let mut shards = [Vec::new(), Vec::new()];
-    for shard in (0..3).map(ShardId) {
-        shards[stage.nodes.owner(shard).await].push(shard);
-    }
-    let from = usize::from(shards[1].len() == 2);
-    let bot = &mut bots[from];
-    bot.knows(|| stage.guilds_of(shards[from].clone())).await;
-    let [moved, stays] = shards[from][..] else { panic!("{shards:?} are not spread") };
-    move_shard(&stage, moved, 1 - from);
-    bot.knows(|| stage.guilds_of([stays])).await;
-
-    stage.nodes.kill(from);
-    stage.nodes.run(from);
-    let has_new_session =
-        async || stage.nodes.log(from).matches("has received its guilds").count() > 1;
-    until("the bot identifies again", has_new_session).await;
-
-    bot.noticed("message", &stage.busy_on([stays])).await;
-    assert_eq!((bot.ids("join"), bot.ids("leave")), (BTreeSet::new(), BTreeSet::new()));
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discord_js_bot_follows_a_shard_with_large_guilds() {

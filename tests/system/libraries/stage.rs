@@ -56,6 +56,10 @@ impl Stage {
         Self { nodes: Nodes::launch(small_bot(SHARDS, 0.0), 1, settings).await, port }
     }
 
+    pub(super) const fn on(port: Port, nodes: Nodes) -> Self {
+        Self { nodes, port }
+    }
+
     /// Starts two nodes, and does not wait for them.
     pub(super) async fn pair(port: Port, discord: Options) -> Self {
         Self { nodes: Nodes::launch(discord, 2, &[]).await, port }
@@ -139,7 +143,7 @@ impl Stage {
         self.happens(guild, EventKind::MessageCreate)
     }
 
-    fn ids_of(&self, shard: ShardId) -> Vec<GuildId> {
+    pub(super) fn ids_of(&self, shard: ShardId) -> Vec<GuildId> {
         self.nodes.discord.guild_ids(shard, self.nodes.shards)
     }
 }

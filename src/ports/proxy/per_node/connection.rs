@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Hub,
     commands::Outgoing,
+    kept::recent_login,
     session::PerNodeSession,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     socket::PerNodeSocket,
@@ -33,6 +34,7 @@ use crate::proxy::{
         frames::{self, BotDisconnect, BotFrame, Socket, checked},
     },
     guilds::library::Library,
+    rest::RequestNotes,
     traffic,
 };
 use apolo_base::log::{debug, info, warn};
@@ -79,9 +81,9 @@ pub(in crate::proxy) struct PerNodeConnection<'a> {
     has_token: bool,
     /// The cluster's shards at the last IDENTIFY.
     pub(super) set: ShardSet,
-    pub(super) connected: Instant,
-    /// The last request for the gateway's URL before this connection, by any process.
-    pub(super) last_login: Option<Instant>,
+    pub(super) requests: &'a RequestNotes,
+    /// The last login of any process, if it came right before this connection.
+    pub(super) recent_login: Option<Instant>,
 }
 
 /// Why a session ends while its connection goes on.
@@ -106,7 +108,7 @@ impl<'a> PerNodeConnection<'a> {
         socket: Socket,
         accepted: Accepted<'a>,
         answered: broadcast::Receiver<u64>,
-        last_login: Option<Instant>,
+        requests: &'a RequestNotes,
     ) {
         let Accepted { compression, url, busy, stop, .. } = accepted;
         let (socket, listening) = PerNodeSocket::new(socket, compression);
@@ -125,8 +127,8 @@ impl<'a> PerNodeConnection<'a> {
             lent,
             calls,
             has_token: false,
-            connected: Instant::now(),
-            last_login,
+            requests,
+            recent_login: recent_login(requests.last_login(), Instant::now()),
         };
         tokio::select! {
             biased;
@@ -257,8 +259,12 @@ impl<'a> PerNodeConnection<'a> {
         }
         let began = Instant::now();
         let hub = Arc::clone(self.hub);
+        let needs_all_guilds = self.may_leave_guilds(Library::of(&library), share);
         let (mut guard, subscription, mut opening) = self
             .meanwhile(async move {
+                if needs_all_guilds {
+                    hub.until_guilds_are_counted(share).await;
+                }
                 let guard = hub.claims.take(share).await;
                 let subscription = hub.subscribe(share).await;
                 let opening = hub.sources(share).open(&subscription).await;

@@ -98,6 +98,24 @@ impl Hub {
         left
     }
 
+    /// Whether the bot was known to be in this guild when the node's last process ended.
+    pub(super) fn had_guild(&self, guild: GuildId) -> bool {
+        let mut counts = self.restored.guild_counts().values();
+        counts.any(|it| it.guilds().binary_search_by_key(&guild, |size| size.guild).is_ok())
+    }
+
+    /// Waits until the cluster knows the guilds of each shard in this share.
+    pub(super) async fn until_guilds_are_counted(&self, share: ShardShare) {
+        let are_counted = |state: &Arc<State>| {
+            state.cluster_config().is_some_and(|config| {
+                let mut shards = config.total.shards().filter(|shard| share.has(*shard));
+                shards.all(|shard| state.guild_counts().contains_key(&shard))
+            })
+        };
+        // If the node ends meanwhile, it closes its connections.
+        let _ = self.states.clone().wait_for(are_counted).await;
+    }
+
     /// The intents of the cluster.
     pub(super) fn intents(&self) -> u64 {
         self.states.borrow().cluster_config().map_or(u64::MAX, |config| config.intents)

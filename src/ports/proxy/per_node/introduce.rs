@@ -1,6 +1,6 @@
 //! Sends a bot its guilds: all of them after READY, and later those of shards that move to this node.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, interval};
@@ -29,10 +29,6 @@ const READ_AT_ONCE: usize = 16;
 /// megabyte.
 const BATCH: usize = 32;
 
-/// How long after its request for the gateway's URL a new process identifies at the latest. discord.js waits up to 7 s
-/// between two of its shards.
-const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
-
 impl PerNodeConnection<'_> {
     /// Sends READY and each guild.
     pub(super) async fn begin(
@@ -45,6 +41,8 @@ impl PerNodeConnection<'_> {
     ) -> Result<PerNodeSession, BotDisconnect> {
         let Opening { ready, guilds, copies, mut known, waiting } = opening;
         known.library = library;
+        let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
+        let kept = self.guilds_to_keep(library, share, &ids, &waiting);
         let id = Uuid::new_v4().simple().to_string();
         let places = waiting.iter().map(TakenEvent::place);
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
@@ -54,8 +52,6 @@ impl PerNodeConnection<'_> {
         let shards = ClusterShards { named, total, set: self.set, clock };
         let mut session =
             PerNodeSession::new(ready, subscription, known, waiting, shards, group, Instant::now());
-        let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
-        let kept = self.guilds_to_keep(library, share, &ids);
         let named: Vec<_> = ids.iter().chain(&kept).copied().collect();
         let Some(ready) = session.ready(&named) else {
             warn!("Discord's READY can't be read, so no bot can be served");
@@ -126,27 +122,6 @@ impl PerNodeConnection<'_> {
             }
         }
         Ok(())
-    }
-
-    /// The guilds that READY must name besides those that are `sent`, or a running process would report that the bot has
-    /// left them. A new process gets none, because they would stay in its cache.
-    fn guilds_to_keep(
-        &self,
-        library: Library,
-        share: ShardShare,
-        sent: &[GuildId],
-    ) -> BTreeSet<GuildId> {
-        let began = self.hub.claims.with_record(share, |record| record.began);
-        if !library.leaves_unnamed_guilds()
-            || is_new_process(self.last_login, began, self.connected)
-        {
-            return BTreeSet::new();
-        }
-        let mut kept = self.hub.sources(share).guilds_everywhere();
-        for guild in sent {
-            kept.remove(guild);
-        }
-        kept
     }
 
     /// The guilds that a process may have in its cache, although they are not among those that it was just `sent`.
@@ -221,6 +196,7 @@ impl PerNodeConnection<'_> {
         let with_members = session.known.library.gets_members(hub.intents());
         let read = |shown| read(shown, with_members);
         let announced = session.announce(guilds.iter().map(|shown| shown.guild));
+        session.fetched = self.fetched_guilds(session.share());
         if !announced.is_empty()
             && let Some(ready) = session.ready_adding(&announced)
         {
@@ -258,33 +234,8 @@ impl PerNodeConnection<'_> {
     }
 }
 
-/// Whether the process that has `connected` is new. A process of discord.js asks for the gateway's URL only when it logs
-/// in, and not when it identifies again. `began` is when the last session with its shards has begun.
-fn is_new_process(last_login: Option<Instant>, began: Option<Instant>, connected: Instant) -> bool {
-    last_login.is_some_and(|login| {
-        connected < login + LOGIN_TIME_MAX && began.is_none_or(|began| began < login)
-    })
-}
-
 /// The data of a guild's GUILD_CREATE. `None` if the guild is unavailable or gone.
 async fn read(shown: GuildAtSequence, with_members: bool) -> (GuildId, Option<String>) {
     let data = shown.reader.guild_for_bot(shown.guild, shown.before, with_members).await;
     (shown.guild, data.and_then(ready::introduction))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_process_is_new_only_right_after_a_login_that_no_session_has_followed() {
-        let start = Instant::now();
-        let at = |seconds| start + Duration::from_secs(seconds);
-
-        assert!(is_new_process(Some(at(5)), None, at(6)));
-        assert!(is_new_process(Some(at(5)), Some(at(1)), at(6)));
-        assert!(!is_new_process(None, None, at(6)), "it has outlived the node");
-        assert!(!is_new_process(Some(at(5)), Some(at(6)), at(7)), "it identifies again");
-        assert!(!is_new_process(Some(at(5)), None, at(35)), "the login was another's");
-    }
 }

@@ -22,7 +22,7 @@ use crate::proxy::{
     guilds::{
         channels::CachedChannels,
         library::Prelude,
-        ready::{Ready, introduction, unavailable},
+        ready::{Availability, Ready, introduction, unavailable},
     },
     session::journal::Journal,
 };
@@ -46,6 +46,8 @@ pub(super) struct PerNodeSession {
     pub(super) subscription: Subscription,
     pub(super) journal: Journal<TakenEvent>,
     pub(super) known: ProcessCache,
+    /// The guilds that the process may have fetched from Discord's API, as of the last shard's arrival.
+    pub(super) fetched: BTreeSet<GuildId>,
     pub(super) members: MemberAnswers,
     named: NamedGuilds,
     total: ShardTotal,
@@ -109,6 +111,7 @@ impl PerNodeSession {
             journal: Journal::new(now),
             channels: CachedChannels::of(known.library),
             known,
+            fetched: BTreeSet::new(),
             members: MemberAnswers::default(),
             named,
             total,
@@ -197,7 +200,8 @@ impl PerNodeSession {
 
     /// The payload of another READY, which adds these guilds to a running process. Their data must follow.
     pub(super) fn ready_adding(&mut self, added: &BTreeSet<GuildId>) -> Option<String> {
-        let kept: Vec<_> = self.known.guilds().filter(|guild| !added.contains(guild)).collect();
+        let cached = self.known.guilds().chain(self.fetched.iter().copied());
+        let kept: BTreeSet<_> = cached.filter(|guild| !added.contains(guild)).collect();
         let ready = self.ready.adding(added.iter().copied(), kept.iter().copied())?;
         // discord.js joins no voice channel until each guild of READY has come. This payload counts for that, and changes
         // nothing in a guild that it has.
@@ -313,6 +317,11 @@ impl PerNodeSession {
                 self.forget_channels(guild);
                 self.ahead.push_back(("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
             }
+        }
+        if let ("GUILD_DELETE", Some((guild, Availability::JoinedOrLeft))) =
+            (summary.name, summary.guild)
+        {
+            self.fetched.remove(&guild);
         }
         match self.known.judge(summary, now) {
             Verdict::Send => self.send(taken),

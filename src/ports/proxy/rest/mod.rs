@@ -5,13 +5,14 @@ mod detour;
 mod forward;
 mod held;
 mod limit;
+mod notes;
 mod reader;
 mod route;
 #[cfg(test)]
 mod tests;
 mod way;
 
-use std::{fmt, sync::Mutex, time::Duration};
+use std::{fmt, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use http_body_util::Either;
@@ -27,17 +28,18 @@ use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use apolo_base::log::warn;
-use apolo_base::model::{Token, Unpoisoned as _};
+use apolo_base::model::Token;
 use apolo_discord::gateway::{InteractionStage, RefusedUrl};
 use apolo_shards::held::is_marked;
 use forward::Forward;
-use route::{Route, answered_interaction};
+use route::{Route, answered_interaction, fetched_guild};
 
 #[cfg(any(test, feature = "testing"))]
 pub use detour::fuzz_detour;
 pub use detour::serve_rest_detours;
 pub use held::discord_sender;
 pub use limit::{PortKind, RestPort};
+pub(super) use notes::RequestNotes;
 pub use reader::discord_reader;
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
@@ -88,7 +90,7 @@ pub(super) struct Rest {
     answered: broadcast::Sender<u64>,
     shards: Recommendation,
     pub(super) last_refusal: LastRefusal,
-    last_login: Mutex<Option<Instant>>,
+    pub(super) notes: RequestNotes,
     /// Whether its requests give way to those of the bot.
     is_spare: bool,
 }
@@ -120,7 +122,7 @@ impl Rest {
             answered,
             shards,
             last_refusal,
-            last_login: Mutex::default(),
+            notes: RequestNotes::default(),
             is_spare: false,
         })
     }
@@ -134,11 +136,6 @@ impl Rest {
     /// another process, because a second answer is an error.
     pub(super) fn answered(&self) -> broadcast::Receiver<u64> {
         self.answered.subscribe()
-    }
-
-    /// When the bot was last answered at `GET /gateway/bot`, with which a process begins its login.
-    pub(super) fn last_login(&self) -> Option<Instant> {
-        *self.last_login.lock().unpoisoned()
     }
 
     /// Answers all requests except those for a WebSocket. If the client disconnects, the future is dropped, which also
@@ -161,12 +158,17 @@ impl Rest {
             Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),
             Route::GatewayBot => {
                 let answer = self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await;
-                *self.last_login.lock().unpoisoned() = Some(Instant::now());
+                self.notes.note_login(Instant::now());
                 answer
             }
             Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
             Route::Discord => {
                 let _waiting = self.port.supervised.request();
+                let fetched = if self.port.kind == PortKind::PerNode {
+                    fetched_guild(&request)
+                } else {
+                    None
+                };
                 let answer = if is_marked(request.uri().path()) {
                     Box::pin(self.answer_held(request)).await
                 } else {
@@ -174,6 +176,11 @@ impl Rest {
                 };
                 if let Some(pause) = limit::retry_after(&answer) {
                     self.port.supervised.will_retry(pause);
+                }
+                if let Some(guild) = fetched
+                    && answer.status().is_success()
+                {
+                    self.notes.note_fetched(guild);
                 }
                 answer
             }

@@ -1,0 +1,127 @@
+//! discord.js reports a leave for each guild in its cache that a READY does not name. On the per-node port, that must not
+//! happen to a guild that the bot is in.
+
+use std::collections::BTreeSet;
+
+use apolo::{
+    GuildId, ShardId,
+    simulator::{Options, world::EventKind},
+};
+use harness::{discord::small_bot, nodes::Nodes, until};
+
+use super::{
+    bot::{Bot, Script},
+    moves::move_shard,
+    stage::{Port, Stage},
+};
+
+const SCRIPT: Script = Script("bot_discordjs.mjs");
+
+/// Two nodes with three shards. The fuller one can give a shard away, and the cluster then has nothing to balance.
+struct Pair {
+    stage: Stage,
+    fuller: usize,
+    shards: [ShardId; 2],
+}
+
+impl Pair {
+    async fn start() -> Self {
+        let stage = Stage::pair(Port::PerNode, small_bot(3, 0.0)).await;
+        stage.nodes.are_whole().await;
+        let mut shards = [Vec::new(), Vec::new()];
+        for shard in (0..3).map(ShardId) {
+            shards[stage.nodes.owner(shard).await].push(shard);
+        }
+        let fuller = usize::from(shards[1].len() == 2);
+        let shards = shards[fuller][..].try_into().expect("the shards are spread");
+        Self { stage, fuller, shards }
+    }
+}
+
+async fn has_identified_again(stage: &Stage, nth: usize) {
+    let sessions = || stage.nodes.log(nth).matches("has received its guilds").count();
+    until("the bot identifies again", async || sessions() > 1).await;
+}
+
+fn joins_and_leaves(bot: &Bot) -> (BTreeSet<String>, BTreeSet<String>) {
+    (bot.ids("join"), bot.ids("leave"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_outlives_its_node_leaves_no_guild_that_has_moved() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let Pair { mut stage, fuller, shards: [moved, stays] } = Pair::start().await;
+    let mut bot = SCRIPT.start(&stage.url(fuller));
+    let _other = SCRIPT.start(&stage.url(1 - fuller));
+    bot.ready().await;
+    bot.knows(|| stage.guilds_of([moved, stays])).await;
+    move_shard(&stage, moved, 1 - fuller);
+    bot.knows(|| stage.guilds_of([stays])).await;
+
+    stage.nodes.kill(fuller);
+    stage.nodes.run(fuller);
+    has_identified_again(&stage, fuller).await;
+
+    bot.noticed("message", &stage.busy_on([stays])).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_leaves_no_guild_that_it_has_fetched_when_a_shard_arrives() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let Pair { stage, fuller, shards: [moved, stays] } = Pair::start().await;
+    let fetched = stage.ids_of(stays)[0].to_string();
+    let mut bot = SCRIPT.run(&stage.url(1 - fuller), &[("FETCHES", &fetched)]);
+    let _other = SCRIPT.start(&stage.url(fuller));
+    bot.noticed("fetched", &BTreeSet::from([fetched])).await;
+
+    move_shard(&stage, moved, 1 - fuller);
+    until("the shard has moved", async || stage.nodes.owner(moved).await != fuller).await;
+
+    bot.noticed("message", &stage.busy_on([moved])).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_outlives_its_node_reports_a_guild_that_it_has_joined_meanwhile() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let mut stage = Stage::single(Port::PerNode, &[]).await;
+    let mut bot = SCRIPT.start(&stage.url(0));
+    bot.ready().await;
+    bot.knows(|| stage.guilds()).await;
+
+    stage.nodes.kill(0);
+    let joined = stage.happens(GuildId(316_000_000_000 << 22), EventKind::GuildCreate);
+    stage.nodes.run(0);
+
+    bot.knows(|| stage.guilds()).await;
+    assert_eq!(joins_and_leaves(&bot), (BTreeSet::from([joined]), BTreeSet::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_leaves_no_guild_of_a_shard_that_still_waits_for_its_first_identify() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    // Five shards then need 20 s, and a node waits only 10 s for them before it sends READY.
+    let discord = Options { max_concurrency: 1, ..small_bot(1, 0.0) };
+    let mut stage = Stage::on(Port::PerNode, Nodes::start_with(discord, 1, &[]).await);
+    let mut bot = SCRIPT.start(&stage.url(0));
+    bot.ready().await;
+    bot.knows(|| stage.guilds()).await;
+
+    stage.nodes.stop(0).await;
+    let mut command = stage.nodes.node_command(0);
+    command.args(["--total-shards", "5", "--new-sessions"]);
+    stage.nodes.spawn(0, command).expect("it starts");
+    has_identified_again(&stage, 0).await;
+
+    bot.knows(|| stage.guilds()).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
