@@ -144,11 +144,13 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
     writeFileSync(join(stage.folder, 'other'), '# No NODE_OPTIONS here\nA=1\n');
 
     const joined = await shell(stage, 'node --env-file="my options" --env-file-if-exists=none --env-file=other ask.cjs');
-    const apart = await shell(stage, 'node -r fs --env-file "my options" ask.cjs');
+    const apart = await shell(stage, 'node -r fs --dns-result-order ipv4first --env-file "my options" ask.cjs');
+    const piped = await shell(stage, 'echo A=piped | node --env-file=/dev/stdin -p process.env.A');
     const overruled = await shell(stage, 'NODE_OPTIONS=--title=set node --env-file="my options" ask.cjs');
 
     assert.match(joined, /ws:\/\/.*" --title=own$/m);
     assert.match(apart, /ws:\/\/.*" --title=own$/m);
+    assert.match(piped, /^piped$/m);
     assert.match(overruled, /ws:\/\/.*" --title=set$/m);
   });
 
@@ -167,7 +169,7 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
 
     assert.match((await stage.ended('bot')).output, /^false$/m);
     assert.equal(readFileSync(join(reports, 'held'), 'utf8'), `${coins}\n`);
-    assert.match(await shell(stage, 'node ask.cjs --permission'), /ws:\/\//, "it is the bot's own argument");
+    assert.match(await shell(stage, 'node --no-warnings ask.cjs --permission'), /ws:\/\//, "it is the bot's own argument");
   });
 
   it('after a cleaning, and by a child that outlives apolo', async (test) => {

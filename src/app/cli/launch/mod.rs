@@ -94,7 +94,7 @@ impl BotCommand {
             .help("Set TMPDIR to a directory that this user may write to.")
         })?;
         let mut variables = scripts.variables(&own);
-        if scripts::needs_shims(&words) {
+        if scripts::needs_shims(&words, &own) {
             variables.extend(scripts.path_with_shims(&own));
         }
         // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.

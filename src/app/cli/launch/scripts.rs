@@ -122,12 +122,32 @@ pub(super) fn is_runtime(program: &OsStr) -> bool {
     matches!(name, "node" | "nodejs" | "bun" | "deno" | "python")
 }
 
-/// Whether a command may be a start script, or has an option of Node.js that `shim.sh` has to complete.
-pub(super) fn needs_shims(words: &[OsString]) -> bool {
-    let is_completed = |word: &OsString| {
-        word == "--permission" || word.as_encoded_bytes().starts_with(b"--env-file")
-    };
-    !words.first().is_some_and(|program| is_runtime(program)) || words.iter().any(is_completed)
+/// Whether a command may be a start script, or has options of Node.js that `shim.sh` has to complete. Others avoid the
+/// shell, because dash drops variables with names such as `bot.prefix`.
+pub(super) fn needs_shims(words: &[OsString], own: &Environment) -> bool {
+    if !words.first().is_some_and(|program| is_runtime(program)) {
+        return true;
+    }
+    let options = own.raw("NODE_OPTIONS").unwrap_or_default().to_string_lossy();
+    let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
+    let mut words = words.iter().map(AsRef::as_ref).chain(options.split(' '));
+    while let Some(word) = words.next() {
+        let file = match word.split_once('=') {
+            Some(("--env-file" | "--env-file-if-exists", file)) => Some(file),
+            None if matches!(word, "--env-file" | "--env-file-if-exists") => words.next(),
+            _ => None,
+        };
+        if word == "--permission" || file.is_some_and(|file| has_node_options(Path::new(file))) {
+            return true;
+        }
+    }
+    false
+}
+
+/// A pipe is not read, because Node.js would then find it empty.
+fn has_node_options(file: &Path) -> bool {
+    file.is_file()
+        && fs::read(file).is_ok_and(|text| String::from_utf8_lossy(&text).contains("NODE_OPTIONS"))
 }
 
 /// Lets the Python of the active virtual environment, and of those in this folder, find the scripts without
@@ -216,6 +236,25 @@ mod tests {
         assert_eq!(set[0].1, r#"--require "/my tmp/preload.cjs" --require "a b.js""#);
         assert_eq!(set[1].1, "/my tmp:/own");
         assert_eq!(set[2].1, r#""--preload=/my tmp/preload.cjs""#);
+    }
+
+    #[test]
+    fn node_runs_through_its_shim_only_if_that_has_options_to_complete() {
+        let folder = TempDir::new().unwrap();
+        fs::write(folder.path().join("plain"), "A=1").unwrap();
+        fs::write(folder.path().join("options"), "NODE_OPTIONS=--title=own").unwrap();
+        let needs = |command: &str, options: &str| {
+            let command = command.replace('@', &folder.path().to_string_lossy());
+            let words: Vec<_> = command.split(' ').map(OsString::from).collect();
+            needs_shims(&words, &[("NODE_OPTIONS", options)].into_iter().collect())
+        };
+
+        assert!(needs("npm start", ""));
+        assert!(needs("node --permission bot.js", ""));
+        assert!(needs("node bot.js", "--title=own --permission"));
+        assert!(needs("node --env-file=@/options bot.js", ""));
+        assert!(needs("node --env-file-if-exists @/options bot.js", ""));
+        assert!(!needs("node --env-file=@/plain --env-file-if-exists=@/none bot.js", ""));
     }
 
     #[test]

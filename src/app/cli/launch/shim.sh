@@ -7,9 +7,9 @@ if [ -n "$APOLO_SCRIPTS" ]; then
   case $PYTHONPATH: in "$APOLO_SCRIPTS":*) ;; *) export PYTHONPATH="$APOLO_SCRIPTS${PYTHONPATH:+:$PYTHONPATH}" ;; esac
 fi
 
-# Two options of Node.js would clash with the scripts. Its options end at the first word without a dash.
+# Two options of Node.js would clash with the scripts. Its options end at the name of the bot's file.
 if [ -n "$APOLO_SCRIPTS" ] && { [ "${0##*/}" = node ] || [ "${0##*/}" = nodejs ]; }; then
-  apolo_option= apolo_options= apolo_from_file=
+  apolo_option= apolo_may_be_value= apolo_options= apolo_from_file=
   for apolo_word; do
     case $apolo_option$apolo_word in
       --env-file | --env-file-if-exists | -r | --require | --import | --allow-fs-read | --allow-fs-write)
@@ -18,7 +18,8 @@ if [ -n "$APOLO_SCRIPTS" ] && { [ "${0##*/}" = node ] || [ "${0##*/}" = nodejs ]
         ;;
       --env-file=* | --env-file-if-exists=*)
         apolo_word=$apolo_option$apolo_word
-        if grep -qs NODE_OPTIONS -- "${apolo_word#*=}"; then
+        # A pipe can be read only once.
+        if [ -f "${apolo_word#*=}" ] && grep -qs NODE_OPTIONS -- "${apolo_word#*=}"; then
           apolo_read='util.parseEnv(fs.readFileSync(process.argv[1], "utf8")).NODE_OPTIONS ?? process.argv[2]'
           apolo_from_file=$(NODE_OPTIONS= '@PROGRAM@' -p "$apolo_read" -- "${apolo_word#*=}" "$apolo_from_file" </dev/null 2>/dev/null)
         fi
@@ -26,8 +27,10 @@ if [ -n "$APOLO_SCRIPTS" ] && { [ "${0##*/}" = node ] || [ "${0##*/}" = nodejs ]
       --permission) apolo_options=--permission ;;
       --) break ;;
       -*) ;;
-      *) break ;;
+      # After an option, a word that names no file is that option's value.
+      *) if [ -z "$apolo_may_be_value" ] || [ -e "$apolo_word" ] || [ -e "$apolo_word.js" ]; then break; fi ;;
     esac
+    case $apolo_option$apolo_word in *=* | [!-]* | --run) apolo_may_be_value= ;; *) apolo_may_be_value=yes ;; esac
     apolo_option=
   done
   # A variable wins over the file, so the file's options would be lost if apolo alone has set it.
