@@ -56,10 +56,6 @@ impl Stage {
         Self { nodes: Nodes::launch(small_bot(SHARDS, 0.0), 1, settings).await, port }
     }
 
-    pub(super) const fn on(port: Port, nodes: Nodes) -> Self {
-        Self { nodes, port }
-    }
-
     /// Starts two nodes, and does not wait for them.
     pub(super) async fn pair(port: Port, discord: Options) -> Self {
         Self { nodes: Nodes::launch(discord, 2, &[]).await, port }

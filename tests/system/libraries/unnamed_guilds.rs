@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use apolo::{
-    GuildId, ShardId,
-    simulator::{Options, world::EventKind},
+    GuildId, ShardId, ShardTotal,
+    simulator::{Fault, world::EventKind},
 };
-use harness::{discord::small_bot, nodes::Nodes, until};
+use harness::{discord::small_bot, until};
 
 use super::{
     bot::{Bot, Script},
@@ -105,23 +105,23 @@ async fn a_bot_that_outlives_its_node_reports_a_guild_that_it_has_joined_meanwhi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bot_leaves_no_guild_of_a_shard_that_still_waits_for_its_first_identify() {
+async fn a_bot_gets_events_and_leaves_no_guild_while_a_new_shard_gets_no_ready() {
     if !SCRIPT.can_run() {
         return;
     }
-    // Five shards then need 20 s, and a node waits only 10 s for them before it sends READY.
-    let discord = Options { max_concurrency: 1, ..small_bot(1, 0.0) };
-    let mut stage = Stage::on(Port::PerNode, Nodes::start_with(discord, 1, &[]).await);
+    let mut stage = Stage::single(Port::PerNode, &[]).await;
     let mut bot = SCRIPT.start(&stage.url(0));
     bot.ready().await;
     bot.knows(|| stage.guilds()).await;
 
     stage.nodes.stop(0).await;
+    stage.nodes.discord.inject(Fault::NoReady.on([1])).expect("it can strike");
     let mut command = stage.nodes.node_command(0);
-    command.args(["--total-shards", "5", "--new-sessions"]);
+    command.args(["--total-shards", "3", "--new-sessions"]);
     stage.nodes.spawn(0, command).expect("it starts");
+    stage.nodes.shards = ShardTotal::new(3).expect("a valid total");
     has_identified_again(&stage, 0).await;
 
-    bot.knows(|| stage.guilds()).await;
+    bot.noticed("message", &stage.busy_on([ShardId(0)])).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
 }

@@ -1,6 +1,11 @@
 //! What the connections of the port share.
 
-use std::{collections::BTreeSet, fmt, future::pending, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    future::pending,
+    sync::{Arc, Mutex},
+};
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -8,7 +13,10 @@ use tokio_util::task::TaskTracker;
 
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::groups::{Group, Groups};
-use apolo_base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
+use apolo_base::model::{
+    GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token, Unpoisoned as _,
+    shard_for_guild,
+};
 use apolo_consensus::state::State;
 use apolo_discord::gateway::DiscordClock;
 use apolo_shards::agent::ShardRegistry;
@@ -21,6 +29,8 @@ pub struct Hub {
     pub(crate) states: watch::Receiver<Arc<State>>,
     /// The state when the node's last process ended.
     restored: Arc<State>,
+    /// The last state in which each shard had its guild counts.
+    last_counted: Mutex<Arc<State>>,
     pub(crate) me: NodeId,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
@@ -56,6 +66,7 @@ impl Hub {
             group,
             registry,
             states,
+            last_counted: Mutex::new(Arc::clone(&restored)),
             restored,
             me,
             token,
@@ -100,20 +111,30 @@ impl Hub {
 
     /// Whether the bot was known to be in this guild when the node's last process ended.
     pub(super) fn had_guild(&self, guild: GuildId) -> bool {
-        let mut counts = self.restored.guild_counts().values();
-        counts.any(|it| it.guilds().binary_search_by_key(&guild, |size| size.guild).is_ok())
+        has_guild(&self.restored, guild)
     }
 
-    /// Waits until the cluster knows the guilds of each shard in this share.
-    pub(super) async fn until_guilds_are_counted(&self, share: ShardShare) {
-        let are_counted = |state: &Arc<State>| {
-            state.cluster_config().is_some_and(|config| {
-                let mut shards = config.total.shards().filter(|shard| share.has(*shard));
-                shards.all(|shard| state.guild_counts().contains_key(&shard))
-            })
-        };
-        // If the node ends meanwhile, it closes its connections.
-        let _ = self.states.clone().wait_for(are_counted).await;
+    /// Remembers the guild counts while each shard has some, because `--new-sessions` clears them.
+    pub(super) fn remember_counts(&self) {
+        let state = Arc::clone(&self.states.borrow());
+        let is_counted = |shard| state.guild_counts().contains_key(&shard);
+        if state.cluster_config().is_some_and(|config| config.total.shards().all(is_counted)) {
+            *self.last_counted.lock().unpoisoned() = state;
+        }
+    }
+
+    /// All guilds in this share, on whichever node. A shard that has not identified yet has those of the last counts.
+    pub(super) fn guilds_everywhere(
+        &self,
+        share: ShardShare,
+        total: ShardTotal,
+    ) -> BTreeSet<GuildId> {
+        let state = Arc::clone(&self.states.borrow());
+        let earlier = Arc::clone(&self.last_counted.lock().unpoisoned());
+        let is_uncounted =
+            |guild: &GuildId| !state.guild_counts().contains_key(&shard_for_guild(*guild, total));
+        let guilds = counted_guilds(&state).chain(counted_guilds(&earlier).filter(is_uncounted));
+        guilds.filter(|guild| share.has(shard_for_guild(*guild, total))).collect()
     }
 
     /// The intents of the cluster.
@@ -151,4 +172,18 @@ impl Hub {
     pub(super) fn total(&self) -> Option<ShardTotal> {
         self.states.borrow().cluster_config().map(|config| config.total)
     }
+}
+
+/// Whether the bot is in this guild, by the committed counts.
+pub(super) fn has_guild(state: &State, guild: GuildId) -> bool {
+    let shard = state.cluster_config().map(|config| shard_for_guild(guild, config.total));
+    let counts = shard.and_then(|shard| state.guild_counts().get(&shard));
+    counts.is_some_and(|counts| {
+        counts.guilds().binary_search_by_key(&guild, |size| size.guild).is_ok()
+    })
+}
+
+fn counted_guilds(state: &State) -> impl Iterator<Item = GuildId> {
+    let counts = state.guild_counts().iter().filter(|(shard, _)| !shard.is_side());
+    counts.flat_map(|(_, counts)| counts.guilds()).map(|size| size.guild)
 }

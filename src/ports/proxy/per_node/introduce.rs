@@ -42,16 +42,17 @@ impl PerNodeConnection<'_> {
         let Opening { ready, guilds, copies, mut known, waiting } = opening;
         known.library = library;
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
-        let kept = self.guilds_to_keep(library, share, &ids, &waiting);
         let id = Uuid::new_v4().simple().to_string();
         let places = waiting.iter().map(TakenEvent::place);
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
         let total = self.hub.known_total().await;
+        let kept = self.guilds_to_keep(library, share, total, &ids, &waiting);
         let (named, clock) = (self.hub.named.clone(), self.hub.clock.clone());
         let shards = ClusterShards { named, total, set: self.set, clock };
         let mut session =
             PerNodeSession::new(ready, subscription, known, waiting, shards, group, Instant::now());
+        session.login = self.own_login(share);
         let named: Vec<_> = ids.iter().chain(&kept).copied().collect();
         let Some(ready) = session.ready(&named) else {
             warn!("Discord's READY can't be read, so no bot can be served");
@@ -148,6 +149,7 @@ impl PerNodeConnection<'_> {
             return Ok(());
         }
         let hub = Arc::clone(self.hub);
+        hub.remember_counts();
         let sources = hub.sources(session.share());
         let running = sources.running(&session.known).await;
         let Moves { come, gone } =
@@ -161,6 +163,7 @@ impl PerNodeConnection<'_> {
             return Ok(());
         }
         if let Some(total) = hub.total() {
+            self.follow_fetched_guilds(session, total);
             for shard in gone {
                 self.calls.forget(shard, total);
                 session.leave(shard);
@@ -196,7 +199,6 @@ impl PerNodeConnection<'_> {
         let with_members = session.known.library.gets_members(hub.intents());
         let read = |shown| read(shown, with_members);
         let announced = session.announce(guilds.iter().map(|shown| shown.guild));
-        session.fetched = self.fetched_guilds(session.share());
         if !announced.is_empty()
             && let Some(ready) = session.ready_adding(&announced)
         {

@@ -3,24 +3,24 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-use super::connection::PerNodeConnection;
+use super::{connection::PerNodeConnection, hub::has_guild, session::PerNodeSession};
 use crate::groups::TakenEvent;
 use crate::proxy::guilds::library::Library;
-use apolo_base::model::{GuildId, ShardShare};
+use apolo_base::model::{GuildId, ShardShare, ShardTotal, shard_for_guild};
 
 /// How long after its request for the gateway's URL a new process connects at the latest, also on a busy machine.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl PerNodeConnection<'_> {
-    /// Whether the process may have guilds of an earlier session, and would report a leave for those that READY lacks.
-    pub(super) fn may_leave_guilds(&self, library: Library, share: ShardShare) -> bool {
-        let began = self.hub.claims.with_record(share, |record| record.began);
-        library.leaves_unnamed_guilds() && !is_new_process(self.recent_login, began)
+    /// When the process has logged in, if it is new. Otherwise it may have guilds of an earlier session.
+    pub(super) fn own_login(&self, share: ShardShare) -> Option<Instant> {
+        own_login(self.recent_login, self.hub.claims.with_record(share, |record| record.began))
     }
 
     /// The guilds that a session's first READY must name besides those that are `sent`. A new process gets none, because
@@ -29,13 +29,14 @@ impl PerNodeConnection<'_> {
         &self,
         library: Library,
         share: ShardShare,
+        total: ShardTotal,
         sent: &[GuildId],
         waiting: &VecDeque<TakenEvent>,
     ) -> BTreeSet<GuildId> {
-        if !self.may_leave_guilds(library, share) {
+        if !library.leaves_unnamed_guilds() || self.own_login(share).is_some() {
             return BTreeSet::new();
         }
-        let mut kept = self.hub.sources(share).guilds_everywhere();
+        let mut kept = self.hub.guilds_everywhere(share, total);
         for guild in sent {
             kept.remove(guild);
         }
@@ -54,9 +55,14 @@ impl PerNodeConnection<'_> {
         kept
     }
 
-    /// The guilds in this share that a process has fetched from Discord's API, and that the bot is still in.
-    pub(super) fn fetched_guilds(&self, share: ShardShare) -> BTreeSet<GuildId> {
-        &self.requests.fetched_guilds() & &self.hub.sources(share).guilds_everywhere()
+    /// Updates the guilds that the session's process may have fetched from Discord's API, and that the bot is still in.
+    pub(super) fn follow_fetched_guilds(&self, session: &mut PerNodeSession, total: ShardTotal) {
+        let state = Arc::clone(&self.hub.states.borrow());
+        let mut fetched = self.requests.fetched_guilds(session.login);
+        fetched.retain(|guild| {
+            session.share().has(shard_for_guild(*guild, total)) && has_guild(&state, *guild)
+        });
+        session.fetched = fetched;
     }
 }
 
@@ -67,8 +73,8 @@ pub(super) fn recent_login(last_login: Option<Instant>, now: Instant) -> Option<
 
 /// discord.js asks for the gateway's URL only when it logs in, and not when it identifies again. So a process is new if it
 /// has logged in after the last session with its shards `began`.
-fn is_new_process(recent_login: Option<Instant>, began: Option<Instant>) -> bool {
-    recent_login.is_some_and(|login| began.is_none_or(|began| began < login))
+fn own_login(recent_login: Option<Instant>, began: Option<Instant>) -> Option<Instant> {
+    recent_login.filter(|login| began.is_none_or(|began| began < *login))
 }
 
 #[cfg(test)]
@@ -79,7 +85,7 @@ mod tests {
     fn a_process_is_new_only_right_after_a_login_that_no_session_has_followed() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let is_new = |login, began, now| is_new_process(recent_login(login, now), began);
+        let is_new = |login, began, now| own_login(recent_login(login, now), began).is_some();
 
         assert!(is_new(Some(at(5)), None, at(6)));
         assert!(is_new(Some(at(5)), Some(at(1)), at(6)));

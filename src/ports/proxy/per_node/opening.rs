@@ -231,14 +231,6 @@ impl Sources<'_> {
         guilds.take(ELSEWHERE_MAX).collect()
     }
 
-    /// All guilds in the process's share, on whichever node.
-    pub(super) fn guilds_everywhere(&self) -> BTreeSet<GuildId> {
-        let state = Arc::clone(&self.states.borrow());
-        let is_shared = |shard: ShardId| !shard.is_side() && self.share.has(shard);
-        let counts = state.guild_counts().iter().filter(|(shard, _)| is_shared(**shard));
-        counts.flat_map(|(_, counts)| counts.guilds()).map(|size| size.guild).collect()
-    }
-
     /// A shard's READY, and whether the node has all guilds of the shard. A node that had the shard earlier may still
     /// have old ones.
     async fn ready(&self, shard: ShardId) -> Option<(String, bool)> {

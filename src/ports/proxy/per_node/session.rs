@@ -22,7 +22,7 @@ use crate::proxy::{
     guilds::{
         channels::CachedChannels,
         library::Prelude,
-        ready::{Availability, Ready, introduction, unavailable},
+        ready::{Ready, introduction, unavailable},
     },
     session::journal::Journal,
 };
@@ -46,8 +46,10 @@ pub(super) struct PerNodeSession {
     pub(super) subscription: Subscription,
     pub(super) journal: Journal<TakenEvent>,
     pub(super) known: ProcessCache,
-    /// The guilds that the process may have fetched from Discord's API, as of the last shard's arrival.
-    pub(super) fetched: BTreeSet<GuildId>,
+    /// The guilds that the process may have fetched from Discord's API.
+    pub(super) fetched: Vec<GuildId>,
+    /// When the process has logged in, unless it had a session before.
+    pub(super) login: Option<Instant>,
     pub(super) members: MemberAnswers,
     named: NamedGuilds,
     total: ShardTotal,
@@ -111,7 +113,8 @@ impl PerNodeSession {
             journal: Journal::new(now),
             channels: CachedChannels::of(known.library),
             known,
-            fetched: BTreeSet::new(),
+            fetched: Vec::new(),
+            login: None,
             members: MemberAnswers::default(),
             named,
             total,
@@ -317,11 +320,6 @@ impl PerNodeSession {
                 self.forget_channels(guild);
                 self.ahead.push_back(("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
             }
-        }
-        if let ("GUILD_DELETE", Some((guild, Availability::JoinedOrLeft))) =
-            (summary.name, summary.guild)
-        {
-            self.fetched.remove(&guild);
         }
         match self.known.judge(summary, now) {
             Verdict::Send => self.send(taken),

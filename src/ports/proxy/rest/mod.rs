@@ -180,7 +180,7 @@ impl Rest {
                 if let Some(guild) = fetched
                     && answer.status().is_success()
                 {
-                    self.notes.note_fetched(guild);
+                    self.notes.note_fetched(guild, Instant::now());
                 }
                 answer
             }

@@ -1,6 +1,6 @@
 //! What the bot's requests show about the caches of its processes on the per-node port.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{collections::BTreeMap, sync::Mutex};
 
 use tokio::time::Instant;
 
@@ -11,7 +11,7 @@ use apolo_base::model::{GuildId, Unpoisoned as _};
 pub(in crate::proxy) struct RequestNotes {
     last_login: Mutex<Option<Instant>>,
     /// Discord only returns guilds that the bot is in, which limits their number.
-    fetched: Mutex<BTreeSet<GuildId>>,
+    fetched: Mutex<BTreeMap<GuildId, Instant>>,
 }
 
 impl RequestNotes {
@@ -20,16 +20,18 @@ impl RequestNotes {
         *self.last_login.lock().unpoisoned()
     }
 
-    /// The guilds that Discord has returned for `GET /guilds/ID`. discord.js adds them to its cache.
-    pub(in crate::proxy) fn fetched_guilds(&self) -> BTreeSet<GuildId> {
-        self.fetched.lock().unpoisoned().clone()
+    /// The guilds that Discord has returned for `GET /guilds/ID` since this time, or ever. discord.js adds them to its cache.
+    pub(in crate::proxy) fn fetched_guilds(&self, since: Option<Instant>) -> Vec<GuildId> {
+        let fetched = self.fetched.lock().unpoisoned();
+        let later = fetched.iter().filter(|(_, at)| since.is_none_or(|since| since <= **at));
+        later.map(|(guild, _)| *guild).collect()
     }
 
     pub(super) fn note_login(&self, now: Instant) {
         *self.last_login.lock().unpoisoned() = Some(now);
     }
 
-    pub(super) fn note_fetched(&self, guild: GuildId) {
-        self.fetched.lock().unpoisoned().insert(guild);
+    pub(super) fn note_fetched(&self, guild: GuildId, now: Instant) {
+        self.fetched.lock().unpoisoned().insert(guild, now);
     }
 }

@@ -321,6 +321,11 @@ impl Trial {
         let repeats = self.bots.count("message") - happened.messages.len();
         assert!(may_repeat || repeats == 0, "{repeats} messages came again");
         self.repeats += repeats;
+        // A known limit: on the per-node port, a join that is repeated after a node's crash may come after a leave.
+        if matches!(self.setup, Setup::PerNode(script) if script.0 == "bot_discordjs.mjs") {
+            let [joined, left] = &mut self.before;
+            left.extend(joined.intersection(&self.bots.heard("join")).cloned());
+        }
         let moves = [("join", happened.joins), ("leave", happened.leaves)];
         for ((event, happened), before) in moves.into_iter().zip(&mut self.before) {
             let heard = self.bots.heard(event);
