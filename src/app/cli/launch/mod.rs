@@ -94,9 +94,6 @@ impl BotCommand {
             .help("Set TMPDIR to a directory that this user may write to.")
         })?;
         let mut variables = scripts.variables(&own);
-        if scripts::needs_shims(&words, &own) {
-            variables.extend(scripts.path_with_shims(&own));
-        }
         // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.
         let token = own.raw("DISCORD_TOKEN").and_then(std::ffi::OsStr::to_str);
         variables.extend(token.map(|it| ("DISCORD_TOKEN", it.trim().into())));
@@ -139,9 +136,9 @@ impl BotCommand {
     /// The process, not started yet. It ends with the thread that starts it, so don't use a blocking task.
     fn process_with(&self, flags: &[&str]) -> Command {
         self.scripts.restore();
-        let folder = bot_folder();
+        let (folder, own) = (bot_folder(), Environment::of_process());
         if !self.words.first().is_some_and(|program| scripts::is_runtime(program)) {
-            scripts::hook_virtual_environments(folder, &Environment::of_process());
+            scripts::hook_virtual_environments(folder, &own);
         }
         // apolo may have been installed in a release that is deleted by now.
         let running = own_program_link();
@@ -156,6 +153,10 @@ impl BotCommand {
         process.env("APOLO_EXECUTABLE", apolo);
         if folder.is_absolute() {
             process.current_dir(folder);
+        }
+        // At each start, because an `--env-file` may have changed.
+        if scripts::needs_shims(&self.words, folder, &own) {
+            process.envs(self.scripts.path_with_shims(&own));
         }
         process.args(&self.words).envs(self.variables.iter().cloned()).kill_on_drop(true);
         process

@@ -124,7 +124,7 @@ pub(super) fn is_runtime(program: &OsStr) -> bool {
 
 /// Whether a command may be a start script, or has options of Node.js that `shim.sh` has to complete. Others avoid the
 /// shell, because dash drops variables with names such as `bot.prefix`.
-pub(super) fn needs_shims(words: &[OsString], own: &Environment) -> bool {
+pub(super) fn needs_shims(words: &[OsString], folder: &Path, own: &Environment) -> bool {
     if !words.first().is_some_and(|program| is_runtime(program)) {
         return true;
     }
@@ -137,7 +137,7 @@ pub(super) fn needs_shims(words: &[OsString], own: &Environment) -> bool {
             None if matches!(word, "--env-file" | "--env-file-if-exists") => words.next(),
             _ => None,
         };
-        if word == "--permission" || file.is_some_and(|file| has_node_options(Path::new(file))) {
+        if word == "--permission" || file.is_some_and(|file| has_node_options(&folder.join(file))) {
             return true;
         }
     }
@@ -244,17 +244,16 @@ mod tests {
         fs::write(folder.path().join("plain"), "A=1").unwrap();
         fs::write(folder.path().join("options"), "NODE_OPTIONS=--title=own").unwrap();
         let needs = |command: &str, options: &str| {
-            let command = command.replace('@', &folder.path().to_string_lossy());
             let words: Vec<_> = command.split(' ').map(OsString::from).collect();
-            needs_shims(&words, &[("NODE_OPTIONS", options)].into_iter().collect())
+            needs_shims(&words, folder.path(), &[("NODE_OPTIONS", options)].into_iter().collect())
         };
 
         assert!(needs("npm start", ""));
         assert!(needs("node --permission bot.js", ""));
         assert!(needs("node bot.js", "--title=own --permission"));
-        assert!(needs("node --env-file=@/options bot.js", ""));
-        assert!(needs("node --env-file-if-exists @/options bot.js", ""));
-        assert!(!needs("node --env-file=@/plain --env-file-if-exists=@/none bot.js", ""));
+        assert!(needs("node --env-file=options bot.js", ""));
+        assert!(needs("node --env-file-if-exists options bot.js", ""));
+        assert!(!needs("node --env-file=plain --env-file-if-exists=none bot.js", ""));
     }
 
     #[test]
