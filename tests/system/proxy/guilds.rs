@@ -63,7 +63,9 @@ async fn nothing_follows_a_ready_until_it_has_been_read_on_either_port() {
             discord.introduce(8, &[]);
             bot.event("READY").await;
             assert_eq!(bot.frame().await, Ok(None), "a ping after the second READY");
-            assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 false"]);
+            // That READY also names the known guild, so discord.js waits for it too.
+            let expected = ["GUILD_CREATE 7 true", "GUILD_CREATE 8 false"];
+            assert_eq!(story(&discord, &mut bot).await, expected);
         }
     }
 }
