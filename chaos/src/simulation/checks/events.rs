@@ -46,6 +46,8 @@ pub(crate) struct EventLedger {
     may_repeat_until: Duration,
     /// Set under `--repeats off`.
     pub(crate) forbids_repeats: bool,
+    /// The event on which each process crashes.
+    pub(crate) fatal: Option<u64>,
     /// When the last handler has finished.
     pub(crate) worked_at: Duration,
     pub(crate) caches: BTreeMap<Reader, GuildRoles>,

@@ -214,9 +214,11 @@ impl Library {
             world.events.lock().deliver(number, Reader::Process(*id));
         }
         let is_heard = !self.habits.ignores || self.prepared_in().is_zero();
-        self.later(is_heard.then_some(self.habits.handler), move || {
-            world.events.lock().finish(number)
-        });
+        if world.events.lock().fatal == Some(number) {
+            self.process.crash();
+        } else if is_heard {
+            self.later(Some(self.habits.handler), move || world.events.lock().finish(number));
+        }
         got.lock().read_at = Some(now());
         got.lock().events.push(number);
         self.process.save_file();

@@ -13,6 +13,15 @@ impl Run {
         self.loses_nothing(15);
         self.only_process(15).machine().expect("a node has started it")
     }
+
+    /// A guild whose events reach this machine through the relay.
+    fn guild_at_another_node(&self, machine: usize) -> GuildId {
+        let is_elsewhere = |guild: &GuildId| {
+            let shard = shard_of(*guild, self.world.plan.shards as usize);
+            !self.states.newest.shards()[&shard].is_owned_by(self.id(machine))
+        };
+        self.guilds().into_iter().find(is_elsewhere).expect("each node has shards")
+    }
 }
 
 scenarios!(
@@ -44,6 +53,27 @@ scenarios!(
         bot.crash();
 
         run.moves_from(at, 20);
+    }
+
+    fn a_fatal_event_costs_three_crashes_while_connections_are_replaced(stage: &mut Stage) {
+        let (run, _, at) = stage.hosts(3, "--profile wan");
+        run.set_events_per_second(0.0);
+        // Events of the last second would be dropped with the fatal one.
+        run.pass(seconds(3));
+        run.suffer([Effect::Links { round_trip: Duration::from_millis(200), loss_percent: 0 }]);
+        let fatal = run.write(run.guild_at_another_node(at));
+        run.world.events.lock().fatal = Some(fatal);
+
+        let late = now() + seconds(90);
+        while dropped() == 0 && now() < late {
+            run.replace_connections();
+        }
+
+        let processes = run.world.processes.lock().clone();
+        let crashed = processes.iter().filter(|it| it.got.lock().events.contains(&fatal));
+        assert_eq!((crashed.count(), dropped()), (3, 1));
+        run.set_events_per_second(5.0);
+        assert_eq!(run.only_process(15).machine(), Some(at));
     }
 
     fn a_copy_that_cleans_up_after_a_cut_does_not_displace_its_successor(stage: &mut Stage) {

@@ -23,7 +23,7 @@ impl Run {
     }
 
     /// Lets a random node replace its connections. The next node may do so before the channels have moved.
-    fn replace_connections(&mut self) {
+    pub(super) fn replace_connections(&mut self) {
         let machine = rand::random_range(0..self.world.plan.nodes);
         let node = self.world.node(machine).expect("it runs");
         self.cluster.machines[machine].spawn(async move { node.probe.replace_connections() });

@@ -50,7 +50,7 @@ pub use opening::SubscribeRefusal;
 use repeats::EarlierDelivery;
 pub(super) use send::ReaderId;
 pub(crate) use send::Sink;
-use send::{Predecessor, Reader};
+use send::{Careful, Predecessor, Reader};
 
 /// Why events were dropped.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -118,6 +118,11 @@ pub(super) struct EventQueue {
     /// When a process last got its events. This is known only under `--hold-commands`.
     served_at: Instant,
     suspects: Suspects,
+    /// The last claim whose crash is counted. An entry node reports a crash again if the confirmation is lost.
+    last_crashed: Option<Epoch>,
+    /// Set while the last claim's process gets suspected events. It outlasts a subscription, because a process subscribes
+    /// again whenever the connection between two nodes is replaced.
+    careful: Option<Careful>,
     /// Set under `--repeats off`.
     without_repeats: Option<EarlierDelivery>,
     dropped: UnreportedDrops,
@@ -190,6 +195,8 @@ impl EventQueue {
             heard: now,
             served_at: now,
             suspects: Suspects::default(),
+            last_crashed: None,
+            careful: None,
             without_repeats: None,
             dropped: UnreportedDrops::default(),
         }

@@ -152,14 +152,15 @@ impl EventQueue {
         if needs == Needs::Guilds || is_new && needs == Needs::Nothing {
             self.last_shown = id;
         }
-        let careful = if is_new { self.skip_condemned(shard, now) } else { None };
+        if is_new {
+            self.careful = self.skip_condemned(shard);
+        }
         let mut opening = self.opening(from, taken);
         self.pop_closed();
         opening.has_sent_missed = is_new && self.send_missed(subscribe, &sink, now);
         let window = i64::from(window);
         let is_started = false;
-        self.reader =
-            Some(Reader { id, sink, window, credit: window, sent: written, is_started, careful });
+        self.reader = Some(Reader { id, sink, window, credit: window, sent: written, is_started });
         self.written = written;
         self.heard = now;
         Ok(opening)
@@ -214,7 +215,7 @@ impl EventQueue {
     }
 
     /// Drops the events on which three processes have crashed. Returns how to send those that are only suspected.
-    fn skip_condemned(&mut self, shard: ShardId, now: Instant) -> Option<Careful> {
+    fn skip_condemned(&mut self, shard: ShardId) -> Option<Careful> {
         let place = |at: Checkpoint| (shard, at.session, at.sequence);
         let mut names = BTreeSet::new();
         for at in 0..self.entries.len() {
@@ -240,7 +241,7 @@ impl EventQueue {
         let open = || self.entries.iter().filter(|it| it.is_open()).map(|it| it.position);
         let size = self.suspects.group(open().map(place))?.min(GROUP_MAX);
         let until = open().rfind(|at| self.suspects.group([place(*at)].into_iter()).is_some())?;
-        Some(Careful { size, sent: 0, until, since: now })
+        Some(Careful { size, sent: 0, until, since: None })
     }
 
     fn opening(&self, from: usize, taken: Checkpoint) -> Opening {

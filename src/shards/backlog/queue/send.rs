@@ -49,7 +49,6 @@ pub(in crate::backlog) struct Reader {
     /// Whether the subscription takes events: set once the process has its guilds, and cleared when it should get no
     /// more.
     pub(super) is_started: bool,
-    pub(super) careful: Option<Careful>,
 }
 
 /// Two processes have crashed with the same events unhandled, and any of these suspects may be the cause. So events go out
@@ -62,8 +61,8 @@ pub(super) struct Careful {
     pub(super) sent: usize,
     /// The last suspected event.
     pub(super) until: Checkpoint,
-    /// When the process got its guilds.
-    pub(super) since: Instant,
+    /// When the process first had its guilds. A later subscription of the same process begins no new probation.
+    pub(super) since: Option<Instant>,
 }
 
 /// The subscription of a process that has handed over. Until the successor's events start, the old process handles the
@@ -115,18 +114,17 @@ impl EventQueue {
         let Some(from) = self.reader.as_ref().map(|reader| self.after(reader.sent)) else { return };
         let Some(reader) = &mut self.reader else { return };
         let oldest = self.entries.front().map(|entry| entry.position);
-        reader.careful =
-            reader.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
-        if reader.careful.is_some_and(|it| now < it.since + PROBATION) {
-            return;
-        }
-        if from == 0
-            && let Some(careful) = reader.careful.as_mut()
-        {
-            careful.sent = 0;
+        self.careful = self.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
+        if let Some(careful) = &mut self.careful {
+            if careful.since.is_none_or(|since| now < since + PROBATION) {
+                return;
+            }
+            if from == 0 {
+                careful.sent = 0;
+            }
         }
         for entry in self.entries.range_mut(from..) {
-            let is_group_full = reader.careful.is_some_and(|it| it.sent >= it.size);
+            let is_group_full = self.careful.is_some_and(|it| it.sent >= it.size);
             // The predecessor may fail to handle a lent event. The reader must then get that event in order, so later
             // ones wait.
             if reader.credit <= 0 || is_group_full || entry.is_lent() {
@@ -137,7 +135,9 @@ impl EventQueue {
                 && entry.stage == Stage::Waiting
             {
                 entry.stage = Stage::Sent;
-                reader.careful.iter_mut().for_each(|careful| careful.sent += 1);
+                if let Some(careful) = &mut self.careful {
+                    careful.sent += 1;
+                }
                 reader.send(event);
             }
         }
@@ -209,7 +209,9 @@ impl EventQueue {
         reader.is_started = true;
         self.gap = None;
         self.heard = now;
-        reader.careful.iter_mut().for_each(|careful| careful.since = now);
+        if let Some(careful) = &mut self.careful {
+            careful.since.get_or_insert(now);
+        }
         self.missed = VecDeque::new();
         if let Some(predecessor) = &self.predecessor {
             self.relieve(predecessor.reader.id);
@@ -268,10 +270,11 @@ impl EventQueue {
         let unwritten = self.after(self.written);
         self.note_written(self.last_claim, self.written);
         self.written = Checkpoint::default();
-        if has_crashed {
+        if has_crashed && self.last_crashed != Some(self.last_claim) {
+            self.last_crashed = Some(self.last_claim);
             let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());
             let unhandled = unhandled.map(|it| (shard, it.position.session, it.position.sequence));
-            self.suspects.died(unhandled, reader.careful.is_some());
+            self.suspects.died(unhandled, self.careful.is_some());
         }
         for entry in self.entries.range_mut(unwritten..).filter(|it| it.stage == Stage::Sent) {
             entry.stage = Stage::Waiting;

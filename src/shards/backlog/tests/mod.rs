@@ -1,5 +1,6 @@
 //! Tests of one shard's backlog, with a clock of their own.
 
+mod crashes;
 mod held;
 mod kept;
 mod missed;
@@ -399,33 +400,6 @@ fn a_shard_that_starts_again_with_its_epoch_keeps_its_backlog_and_repeats_nothin
 }
 
 #[test]
-fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
-    let mut rig = Rig::new();
-    rig.push("MESSAGE_CREATE", GUILDS[0], 100);
-
-    let survives = |claim: &u64| {
-        let process = rig.start(0, *claim);
-        rig.wait(3);
-        while let got = process.got()
-            && let Some(last) = got.last()
-        {
-            if got.contains(&50) {
-                rig.acknowledge(&process, *last, 0);
-                let queue = rig.backlog.queue(process.bot_shard).unwrap();
-                queue.release(process.id, ShardId(0), true);
-                return false;
-            }
-            rig.acknowledge(&process, *last, *last);
-        }
-        true
-    };
-    let survivor = (1..=10).find(survives);
-
-    assert_eq!((survivor, rig.backlog.bytes()), (Some(4), 0));
-    assert!(matches!(rig.dropped()[..], [(DropReason::Crashes, 1..=25)]), "{:?}", rig.dropped());
-}
-
-#[test]
 fn a_paused_backlog_sends_nothing_and_keeps_its_subscriptions() {
     let mut rig = Rig::new();
     let process = rig.start(0, 5);
@@ -463,21 +437,6 @@ fn a_predecessor_that_is_relieved_early_leaves_later_events_to_its_successor() {
     rig.acknowledge(&old, 1, 1);
 
     assert_eq!((old.got(), rig.start(0, 6).got()), (vec![1], vec![2]));
-}
-
-#[test]
-fn a_bot_that_crashes_anyway_blames_no_event() {
-    let mut rig = Rig::new();
-    rig.push("MESSAGE_CREATE", GUILDS[0], 100);
-
-    for claim in 1..=9 {
-        let process = rig.start(0, claim);
-        rig.wait(1);
-        rig.acknowledge(&process, process.got().pop().unwrap_or_default(), 0);
-        rig.backlog.queue(process.bot_shard).unwrap().release(process.id, ShardId(0), true);
-    }
-
-    assert_eq!((rig.start(0, 10).got().len(), rig.dropped()), (100, vec![]));
 }
 
 #[test]
