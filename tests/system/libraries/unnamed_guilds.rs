@@ -43,6 +43,13 @@ async fn has_identified_again(stage: &Stage, nth: usize) {
     until("the bot identifies again", async || sessions() > 1).await;
 }
 
+fn run_with_new_sessions(stage: &mut Stage, nth: usize, total: u32) {
+    let mut command = stage.nodes.node_command(nth);
+    command.args(["--total-shards", &total.to_string(), "--new-sessions"]);
+    stage.nodes.spawn(nth, command).expect("it starts");
+    stage.nodes.shards = ShardTotal::new(total).expect("a valid total");
+}
+
 fn joins_and_leaves(bot: &Bot) -> (BTreeSet<String>, BTreeSet<String>) {
     (bot.ids("join"), bot.ids("leave"))
 }
@@ -116,12 +123,29 @@ async fn a_bot_gets_events_and_leaves_no_guild_while_a_new_shard_gets_no_ready()
 
     stage.nodes.stop(0).await;
     stage.nodes.discord.inject(Fault::NoReady.on([1])).expect("it can strike");
-    let mut command = stage.nodes.node_command(0);
-    command.args(["--total-shards", "3", "--new-sessions"]);
-    stage.nodes.spawn(0, command).expect("it starts");
-    stage.nodes.shards = ShardTotal::new(3).expect("a valid total");
+    run_with_new_sessions(&mut stage, 0, 3);
     has_identified_again(&stage, 0).await;
 
     bot.noticed("message", &stage.busy_on([ShardId(0)])).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_leaves_no_guild_when_another_node_changes_the_total() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let Pair { mut stage, fuller, shards } = Pair::start().await;
+    let mut bot = SCRIPT.start(&stage.url(fuller));
+    let _other = SCRIPT.start(&stage.url(1 - fuller));
+    bot.ready().await;
+    bot.knows(|| stage.guilds_of(shards)).await;
+
+    stage.nodes.kill(1 - fuller);
+    run_with_new_sessions(&mut stage, 1 - fuller, 7);
+    has_identified_again(&stage, fuller).await;
+
+    // The first shard stays at its node.
+    bot.noticed("message", &stage.busy_on([shards[0]])).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
 }

@@ -277,8 +277,9 @@ impl<'a> PerNodeConnection<'a> {
         opening.waiting = waiting.into();
         subscription.acknowledge(handled);
         let predecessor = guard.predecessor.take();
-        let session =
-            self.begin(Library::of(&library), subscription, predecessor, share, opening).await?;
+        let session = self
+            .begin(Library::of(&library), subscription, predecessor, share, total, opening)
+            .await?;
         traffic::began("identified");
         let took_ms = began.elapsed().as_millis();
         info!(session = session.id(), library, took_ms, "the bot has received its guilds");
@@ -356,7 +357,7 @@ impl<'a> PerNodeConnection<'a> {
             self.hear_all(Some(session)).await?;
             session.acknowledge_handled();
             // 2. Send the next events. After a resharding, the node has other guilds.
-            if leaves.is_none() && session.set != self.hub.live_set() {
+            if leaves.is_none() && !session.has_shards_of(&self.hub.states.borrow()) {
                 leaves = Some((Leaving::Renewal, Instant::now()));
             }
             if leaves.is_none() {
@@ -426,6 +427,7 @@ impl<'a> PerNodeConnection<'a> {
     ) -> Result<bool, BotDisconnect> {
         let mut sent = 0;
         while sent < BURST
+            && session.has_shards_of(&self.hub.states.borrow())
             && let Some(payload) = session.next(Instant::now())
         {
             self.socket.feed(payload).await?;

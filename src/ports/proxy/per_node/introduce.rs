@@ -20,7 +20,7 @@ use crate::proxy::{
     guilds::ready::{self, Ready},
 };
 use apolo_base::log::{info, warn};
-use apolo_base::model::{GuildId, ShardId, ShardShare};
+use apolo_base::model::{GuildId, ShardId, ShardShare, ShardTotal};
 
 /// How many guilds are read from the copy at the same time.
 const READ_AT_ONCE: usize = 16;
@@ -37,6 +37,7 @@ impl PerNodeConnection<'_> {
         subscription: Subscription,
         predecessor: Option<Predecessor>,
         share: ShardShare,
+        total: ShardTotal,
         opening: Opening,
     ) -> Result<PerNodeSession, BotDisconnect> {
         let Opening { ready, guilds, copies, mut known, waiting } = opening;
@@ -46,7 +47,6 @@ impl PerNodeConnection<'_> {
         let places = waiting.iter().map(TakenEvent::place);
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
-        let total = self.hub.known_total().await;
         let kept = self.guilds_to_keep(library, share, total, &ids, &waiting);
         let (named, clock) = (self.hub.named.clone(), self.hub.clock.clone());
         let shards = ClusterShards { named, total, set: self.set, clock };

@@ -29,6 +29,7 @@ use crate::proxy::{
 use apolo_base::model::{
     GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, shard_for_guild,
 };
+use apolo_consensus::state::State;
 use apolo_discord::gateway::DiscordClock;
 use apolo_shards::bot::EventIdentity;
 
@@ -54,7 +55,7 @@ pub(super) struct PerNodeSession {
     named: NamedGuilds,
     total: ShardTotal,
     /// The shards whose guilds the process has got.
-    pub(super) set: ShardSet,
+    set: ShardSet,
     /// Only for libraries that keep deleted channels.
     channels: Option<CachedChannels>,
     /// The journal's position after the last READY.
@@ -188,6 +189,13 @@ impl PerNodeSession {
     /// The process's share of the shards.
     pub(super) const fn share(&self) -> ShardShare {
         self.ready.share
+    }
+
+    /// Whether the cluster still has the shards with which the session began. A resharding replaces them, and
+    /// `--new-sessions` can change their total. Each shard then has other guilds.
+    pub(super) fn has_shards_of(&self, state: &State) -> bool {
+        state.resharding().live == self.set
+            && state.cluster_config().is_some_and(|config| config.total == self.total)
     }
 
     /// Whether the process gets its events in small groups, because earlier processes have crashed on some of them.
