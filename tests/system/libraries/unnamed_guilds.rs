@@ -17,6 +17,9 @@ use super::{
 
 const SCRIPT: Script = Script("bot_discordjs.mjs");
 
+/// So many shards need longer to identify one by one than the 10 s for which READY waits, also if one is done.
+const SLOW_SHARDS: u32 = 6;
+
 /// Two nodes with three shards. The fuller one can give a shard away, and the cluster then has nothing to balance.
 struct Pair {
     stage: Stage,
@@ -147,5 +150,30 @@ async fn a_bot_leaves_no_guild_when_another_node_changes_the_total() {
 
     // The first shard stays at its node.
     bot.noticed("message", &stage.busy_on([shards[0]])).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_leaves_no_guild_if_its_node_restarts_while_new_shards_identify() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let mut stage = Stage::with_slow_identifies(Port::PerNode, 1).await;
+    let mut bot = SCRIPT.start(&stage.url(0));
+    bot.ready().await;
+    bot.knows(|| stage.guilds()).await;
+    stage.nodes.stop(0).await;
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS);
+    let has_new_shards = async || {
+        let status = stage.nodes.view(0).await;
+        status.is_some_and(|status| status.shards.len() == SLOW_SHARDS as usize)
+    };
+    until("the old shards are dropped", has_new_shards).await;
+
+    stage.nodes.stop(0).await;
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS);
+    has_identified_again(&stage, 0).await;
+
+    bot.noticed("message", &stage.busy()).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
 }

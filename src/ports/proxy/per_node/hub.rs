@@ -13,9 +13,10 @@ use tokio_util::task::TaskTracker;
 
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::groups::{Group, Groups};
+use apolo_base::log::warn;
 use apolo_base::model::{
-    GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token, Unpoisoned as _,
-    shard_for_guild,
+    GuildId, NodeId, PortProcess, ShardId, ShardSet, ShardShare, ShardTotal, Token,
+    Unpoisoned as _, shard_for_guild,
 };
 use apolo_consensus::state::State;
 use apolo_discord::gateway::DiscordClock;
@@ -117,10 +118,25 @@ impl Hub {
     /// Remembers the guild counts while each shard has some, because `--new-sessions` clears them.
     pub(super) fn remember_counts(&self) {
         let state = Arc::clone(&self.states.borrow());
-        let is_counted = |shard| state.guild_counts().contains_key(&shard);
-        if state.cluster_config().is_some_and(|config| config.total.shards().all(is_counted)) {
+        if has_counts(&state, |_| true) {
             *self.last_counted.lock().unpoisoned() = state;
         }
+    }
+
+    /// Waits until [`Self::guilds_everywhere`] knows all guilds in this share. That takes time only if the node has started
+    /// while new shards were identifying, and so remembers no earlier counts.
+    pub(super) async fn until_guilds_are_known(&self, share: ShardShare) {
+        let has_share = |state: &Arc<State>| has_counts(state, |shard| share.has(shard));
+        if has_counts(&self.last_counted.lock().unpoisoned(), |_| true)
+            || has_share(&self.states.borrow())
+        {
+            return;
+        }
+        warn!(
+            "a running process of discord.js gets READY only when all shards have identified, because it would report that the bot has left their guilds; a new process does not wait"
+        );
+        // If the node ends meanwhile, it closes its connections.
+        let _ = self.states.clone().wait_for(has_share).await;
     }
 
     /// All guilds in this share, on whichever node. A shard that has not identified yet has those of the last counts.
@@ -180,6 +196,14 @@ pub(super) fn has_guild(state: &State, guild: GuildId) -> bool {
     let counts = shard.and_then(|shard| state.guild_counts().get(&shard));
     counts.is_some_and(|counts| {
         counts.guilds().binary_search_by_key(&guild, |size| size.guild).is_ok()
+    })
+}
+
+/// Whether each of these shards has its guild counts.
+fn has_counts(state: &State, is_meant: impl Fn(ShardId) -> bool) -> bool {
+    state.cluster_config().is_some_and(|config| {
+        let mut shards = config.total.shards().filter(|shard| is_meant(*shard));
+        shards.all(|shard| state.guild_counts().contains_key(&shard))
     })
 }
 

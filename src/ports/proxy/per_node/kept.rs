@@ -23,6 +23,14 @@ impl PerNodeConnection<'_> {
         own_login(self.recent_login, self.hub.claims.with_record(share, |record| record.began))
     }
 
+    /// Whether the process may have guilds that this node has sent before its restart, and would report a leave for those
+    /// that READY lacks.
+    pub(super) fn has_guilds_of_last_run(&self, library: Library, share: ShardShare) -> bool {
+        library.leaves_unnamed_guilds()
+            && self.own_login(share).is_none()
+            && self.hub.claims.with_record(share, |record| record.began.is_none())
+    }
+
     /// The guilds that a session's first READY must name besides those that are `sent`. A new process gets none, because
     /// they would stay in its cache.
     pub(super) fn guilds_to_keep(
