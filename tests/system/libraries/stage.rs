@@ -56,10 +56,10 @@ impl Stage {
         Self { nodes: Nodes::launch(small_bot(SHARDS, 0.0), 1, settings).await, port }
     }
 
-    /// Starts one node at a Discord that lets one shard identify every five seconds, and does not wait for it.
-    pub(super) async fn with_slow_identifies(port: Port, shards: u32) -> Self {
-        let discord = Options { max_concurrency: 1, ..small_bot(shards, 0.0) };
-        Self { nodes: Nodes::launch(discord, 1, &[]).await, port }
+    /// Starts one node with one shard, at a Discord that lets a shard identify every five seconds.
+    pub(super) async fn with_slow_identifies(port: Port) -> Self {
+        let discord = Options { guilds: 30, max_concurrency: 1, ..small_bot(1, 0.0) };
+        Self { nodes: Nodes::start_with(discord, 1, &[]).await, port }
     }
 
     /// Starts two nodes, and does not wait for them.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use apolo::{
-    GuildId, ShardId, ShardTotal,
+    GuildId, ShardId, ShardTotal, shard_for_guild,
     simulator::{Fault, world::EventKind},
 };
 use harness::{discord::small_bot, until};
@@ -46,11 +46,17 @@ async fn has_identified_again(stage: &Stage, nth: usize) {
     until("the bot identifies again", async || sessions() > 1).await;
 }
 
-fn run_with_new_sessions(stage: &mut Stage, nth: usize, total: u32) {
+/// Starts a node that is down, and waits until the cluster has this total.
+async fn run_with_new_sessions(stage: &mut Stage, nth: usize, total: u32) {
     let mut command = stage.nodes.node_command(nth);
     command.args(["--total-shards", &total.to_string(), "--new-sessions"]);
     stage.nodes.spawn(nth, command).expect("it starts");
     stage.nodes.shards = ShardTotal::new(total).expect("a valid total");
+    let has_total = async || {
+        let view = stage.nodes.view(nth).await;
+        view.is_some_and(|view| view.shards.len() == total as usize)
+    };
+    until("the total has changed", has_total).await;
 }
 
 fn joins_and_leaves(bot: &Bot) -> (BTreeSet<String>, BTreeSet<String>) {
@@ -126,7 +132,7 @@ async fn a_bot_gets_events_and_leaves_no_guild_while_a_new_shard_gets_no_ready()
 
     stage.nodes.stop(0).await;
     stage.nodes.discord.inject(Fault::NoReady.on([1])).expect("it can strike");
-    run_with_new_sessions(&mut stage, 0, 3);
+    run_with_new_sessions(&mut stage, 0, 3).await;
     has_identified_again(&stage, 0).await;
 
     bot.noticed("message", &stage.busy_on([ShardId(0)])).await;
@@ -145,7 +151,7 @@ async fn a_bot_leaves_no_guild_when_another_node_changes_the_total() {
     bot.knows(|| stage.guilds_of(shards)).await;
 
     stage.nodes.kill(1 - fuller);
-    run_with_new_sessions(&mut stage, 1 - fuller, 7);
+    run_with_new_sessions(&mut stage, 1 - fuller, 7).await;
     has_identified_again(&stage, fuller).await;
 
     // The first shard stays at its node.
@@ -158,22 +164,37 @@ async fn a_bot_leaves_no_guild_if_its_node_restarts_while_new_shards_identify() 
     if !SCRIPT.can_run() {
         return;
     }
-    let mut stage = Stage::with_slow_identifies(Port::PerNode, 1).await;
+    let mut stage = Stage::with_slow_identifies(Port::PerNode).await;
     let mut bot = SCRIPT.start(&stage.url(0));
     bot.ready().await;
     bot.knows(|| stage.guilds()).await;
     stage.nodes.stop(0).await;
-    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS);
-    let has_new_shards = async || {
-        let status = stage.nodes.view(0).await;
-        status.is_some_and(|status| status.shards.len() == SLOW_SHARDS as usize)
-    };
-    until("the old shards are dropped", has_new_shards).await;
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
 
     stage.nodes.stop(0).await;
-    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS);
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
     has_identified_again(&stage, 0).await;
 
     bot.noticed("message", &stage.busy()).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_leaves_no_guild_that_it_has_fetched_before_its_shard_has_identified() {
+    if !SCRIPT.can_run() {
+        return;
+    }
+    let mut stage = Stage::with_slow_identifies(Port::PerNode).await;
+    let guilds = stage.nodes.guilds();
+    stage.nodes.stop(0).await;
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
+    let is_last = |guild| shard_for_guild(guild, stage.nodes.shards) == ShardId(SLOW_SHARDS - 1);
+    let fetched = guilds.into_iter().find(|guild| is_last(*guild)).expect("a guild").to_string();
+    let mut bot = SCRIPT.run(&stage.url(0), &[("FETCHES", &fetched)]);
+
+    bot.noticed("fetched", &BTreeSet::from([fetched])).await;
+
+    stage.nodes.are_whole().await;
+    bot.knows(|| stage.guilds()).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
 }

@@ -112,7 +112,13 @@ impl Hub {
 
     /// Whether the bot was known to be in this guild when the node's last process ended.
     pub(super) fn had_guild(&self, guild: GuildId) -> bool {
-        has_guild(&self.restored, guild)
+        has_guild(&self.restored, guild) == Some(true)
+    }
+
+    /// Whether the last counts of this guild's shard lack the guild. Without any counts, the bot may be in it.
+    pub(super) fn lacks_guild(&self, guild: GuildId) -> bool {
+        let counted = has_guild(&self.states.borrow(), guild);
+        counted.or_else(|| has_guild(&self.last_counted.lock().unpoisoned(), guild)) == Some(false)
     }
 
     /// Remembers the guild counts while each shard has some, because `--new-sessions` clears them.
@@ -190,13 +196,11 @@ impl Hub {
     }
 }
 
-/// Whether the bot is in this guild, by the committed counts.
-pub(super) fn has_guild(state: &State, guild: GuildId) -> bool {
-    let shard = state.cluster_config().map(|config| shard_for_guild(guild, config.total));
-    let counts = shard.and_then(|shard| state.guild_counts().get(&shard));
-    counts.is_some_and(|counts| {
-        counts.guilds().binary_search_by_key(&guild, |size| size.guild).is_ok()
-    })
+/// Whether the bot is in this guild, by the committed counts. `None` if the guild's shard has none.
+fn has_guild(state: &State, guild: GuildId) -> Option<bool> {
+    let shard = shard_for_guild(guild, state.cluster_config()?.total);
+    let guilds = state.guild_counts().get(&shard)?.guilds();
+    Some(guilds.binary_search_by_key(&guild, |size| size.guild).is_ok())
 }
 
 /// Whether each of these shards has its guild counts.

@@ -3,13 +3,12 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::Arc,
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-use super::{connection::PerNodeConnection, hub::has_guild, session::PerNodeSession};
+use super::{connection::PerNodeConnection, session::PerNodeSession};
 use crate::groups::TakenEvent;
 use crate::proxy::guilds::library::Library;
 use apolo_base::model::{GuildId, ShardShare, ShardTotal, shard_for_guild};
@@ -65,12 +64,9 @@ impl PerNodeConnection<'_> {
 
     /// Updates the guilds that the session's process may have fetched from Discord's API, and that the bot is still in.
     pub(super) fn follow_fetched_guilds(&self, session: &mut PerNodeSession, total: ShardTotal) {
-        let state = Arc::clone(&self.hub.states.borrow());
         let mut fetched = self.requests.fetched_guilds(session.login);
-        fetched.retain(|guild| {
-            session.share().has(shard_for_guild(*guild, total)) && has_guild(&state, *guild)
-        });
-        session.fetched = fetched;
+        fetched.retain(|guild| session.share().has(shard_for_guild(*guild, total)));
+        session.fetched.follow(fetched, |guild| self.hub.lacks_guild(guild));
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     commands::Outgoing,
+    fetched::FetchedGuilds,
     known::{ProcessCache, Verdict},
     members::MemberAnswers,
     named::{NamedGuilds, named_by},
@@ -22,7 +23,7 @@ use crate::proxy::{
     guilds::{
         channels::CachedChannels,
         library::Prelude,
-        ready::{Ready, introduction, unavailable},
+        ready::{Availability, Ready, introduction, unavailable},
     },
     session::journal::Journal,
 };
@@ -47,8 +48,7 @@ pub(super) struct PerNodeSession {
     pub(super) subscription: Subscription,
     pub(super) journal: Journal<TakenEvent>,
     pub(super) known: ProcessCache,
-    /// The guilds that the process may have fetched from Discord's API.
-    pub(super) fetched: Vec<GuildId>,
+    pub(super) fetched: FetchedGuilds,
     /// When the process has logged in, unless it had a session before.
     pub(super) login: Option<Instant>,
     pub(super) members: MemberAnswers,
@@ -114,7 +114,7 @@ impl PerNodeSession {
             journal: Journal::new(now),
             channels: CachedChannels::of(known.library),
             known,
-            fetched: Vec::new(),
+            fetched: FetchedGuilds::default(),
             login: None,
             members: MemberAnswers::default(),
             named,
@@ -211,7 +211,7 @@ impl PerNodeSession {
 
     /// The payload of another READY, which adds these guilds to a running process. Their data must follow.
     pub(super) fn ready_adding(&mut self, added: &BTreeSet<GuildId>) -> Option<String> {
-        let cached = self.known.guilds().chain(self.fetched.iter().copied());
+        let cached = self.known.guilds().chain(self.fetched.guilds());
         let kept: BTreeSet<_> = cached.filter(|guild| !added.contains(guild)).collect();
         let ready = self.ready.adding(added.iter().copied(), kept.iter().copied())?;
         // discord.js joins no voice channel until each guild of READY has come. This payload counts for that, and changes
@@ -326,8 +326,14 @@ impl PerNodeSession {
         {
             for guild in self.known.left_between_sessions(summary, &named, self.total) {
                 self.forget_channels(guild);
+                self.fetched.note_leave(guild);
                 self.ahead.push_back(("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
             }
+        }
+        if let ("GUILD_DELETE", Some((guild, Availability::JoinedOrLeft))) =
+            (summary.name, summary.guild)
+        {
+            self.fetched.note_leave(guild);
         }
         match self.known.judge(summary, now) {
             Verdict::Send => self.send(taken),
