@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::Write as _,
+    io::{self, Write as _},
     os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
@@ -89,6 +89,21 @@ pub fn hide_from_git(directory: &Path, pattern: &str) {
         // The node works without it.
         let _ = file.and_then(|mut file| writeln!(file, "{pattern}"));
     }
+}
+
+/// Replaces a file in the directory, whole or not at all. Only the node's user can read it. This blocks.
+///
+/// # Errors
+///
+/// If the file can't be written, or synced to the disk.
+pub fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    let mut file =
+        fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, directory.join(name))?;
+    fs::File::open(directory)?.sync_all()
 }
 
 /// Whether the directory has a node's files in it.

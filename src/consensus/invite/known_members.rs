@@ -6,10 +6,8 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
-    fs::{self, File},
-    io::{self, Write as _},
+    fs,
     net::SocketAddr,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -19,7 +17,7 @@ use tokio::{sync::watch, time::timeout};
 use crate::cluster::Candidates;
 use crate::raft::ClusterMembers;
 use crate::transport::Transport;
-use apolo_base::data_dir::KNOWN_MEMBERS;
+use apolo_base::data_dir::{KNOWN_MEMBERS, replace_file};
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::NodeId;
@@ -70,7 +68,9 @@ impl KnownMembers {
             if self != saved {
                 let directory = directory.clone();
                 let text = self.text();
-                let saving = spawn_blocking(move || save(&directory, &text));
+                let saving = spawn_blocking(move || {
+                    replace_file(&directory, KNOWN_MEMBERS, text.as_bytes())
+                });
                 match saving.await.expect("saving a file does not panic") {
                     Ok(()) => saved = self.clone(),
                     Err(error) if !has_warned => {
@@ -117,16 +117,6 @@ impl KnownMembers {
         }
         text
     }
-}
-
-/// Replaces the file, whole or not at all.
-fn save(directory: &Path, text: &str) -> io::Result<()> {
-    let new = directory.join(format!("{KNOWN_MEMBERS}.new"));
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, directory.join(KNOWN_MEMBERS))
 }
 
 #[cfg(test)]

@@ -1,14 +1,12 @@
 //! Keeps the list of data files in the node's data directory. These functions block.
 
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use super::list::DataList;
-use apolo_base::data_dir::BOT_DATA;
+use apolo_base::data_dir::{BOT_DATA, replace_file};
 use apolo_base::log::warn;
 
 /// The real paths of the bot's data files on this machine. The node need not run.
@@ -34,12 +32,5 @@ pub(super) fn load(data_dir: &Path) -> DataList {
 
 /// Replaces the saved list, whole or not at all.
 pub(super) fn save(data_dir: &Path, json: &[u8]) -> io::Result<()> {
-    let new = data_dir.join(format!("{BOT_DATA}.new"));
-    // The names of files may contain users' ids.
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(json)?;
-    file.sync_all()?;
-    fs::rename(new, data_dir.join(BOT_DATA))?;
-    File::open(data_dir)?.sync_all()
+    replace_file(data_dir, BOT_DATA, json)
 }
