@@ -33,6 +33,9 @@ pub const PASSED_COMMIT: &str = "passed-commit";
 /// Has the addresses at which a node that has joined with a token has last met the other members.
 pub const KNOWN_MEMBERS: &str = "known-members";
 
+/// Has the ids of the bot's guilds from before `--new-sessions`, until all new shards have identified.
+pub const FORMER_GUILDS: &str = "former-guilds";
+
 /// The folder with the saved timeline and the bot's saved output.
 pub const HISTORY: &str = "history";
 
@@ -120,8 +123,18 @@ pub const fn is_exposed(mode: u32) -> bool {
 /// Whether a directory that has no identity yet may have this file. `lost+found` is created by file systems.
 pub fn is_ours(name: &str) -> bool {
     let is_replaced = |name| {
-        [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING, BOT_DATA, KNOWN_MEMBERS]
-            .contains(&name)
+        [
+            SNAPSHOT,
+            PROMISE,
+            IDENTITY,
+            TOMBSTONE,
+            LEFT,
+            LEAVING,
+            BOT_DATA,
+            KNOWN_MEMBERS,
+            FORMER_GUILDS,
+        ]
+        .contains(&name)
     };
     [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING, HISTORY].contains(&name)
         || [
@@ -130,6 +143,7 @@ pub fn is_ours(name: &str) -> bool {
             BOT_CODE_ERRORS,
             BOT_DATA,
             KNOWN_MEMBERS,
+            FORMER_GUILDS,
             PASSED_COMMIT,
             "apolo.sock",
             "ca",

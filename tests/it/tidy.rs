@@ -66,7 +66,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "proxy",
         "model vital config state gateway guilds bot agent listener groups lease backlog relay \
-         rest_limit paths ipc lookup held codec transport",
+         rest_limit paths ipc lookup held codec transport data_dir",
     ),
     (
         "node",

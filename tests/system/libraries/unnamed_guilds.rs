@@ -17,7 +17,7 @@ use super::{
 
 const SCRIPT: Script = Script("bot_discordjs.mjs");
 
-/// So many shards need longer to identify one by one than the 10 s for which READY waits, also if one is done.
+/// So many shards need longer to identify one by one than the 10 s for which READY waits.
 const SLOW_SHARDS: u32 = 6;
 
 /// Two nodes with three shards. The fuller one can give a shard away, and the cluster then has nothing to balance.
@@ -41,9 +41,10 @@ impl Pair {
     }
 }
 
-async fn has_identified_again(stage: &Stage, nth: usize) {
+/// Waits until the bot has begun this many sessions at a node.
+async fn has_sessions(stage: &Stage, nth: usize, count: usize) {
     let sessions = || stage.nodes.log(nth).matches("has received its guilds").count();
-    until("the bot identifies again", async || sessions() > 1).await;
+    until("the bot identifies again", async || sessions() >= count).await;
 }
 
 /// Starts a node that is down, and waits until the cluster has this total.
@@ -78,7 +79,7 @@ async fn a_bot_that_outlives_its_node_leaves_no_guild_that_has_moved() {
 
     stage.nodes.kill(fuller);
     stage.nodes.run(fuller);
-    has_identified_again(&stage, fuller).await;
+    has_sessions(&stage, fuller, 2).await;
 
     bot.noticed("message", &stage.busy_on([stays])).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
@@ -133,7 +134,15 @@ async fn a_bot_gets_events_and_leaves_no_guild_while_a_new_shard_gets_no_ready()
     stage.nodes.stop(0).await;
     stage.nodes.discord.inject(Fault::NoReady.on([1])).expect("it can strike");
     run_with_new_sessions(&mut stage, 0, 3).await;
-    has_identified_again(&stage, 0).await;
+    has_sessions(&stage, 0, 2).await;
+
+    bot.noticed("message", &stage.busy_on([ShardId(0)])).await;
+    assert_eq!(joins_and_leaves(&bot), Default::default());
+
+    // At this start, the counts are cleared already.
+    stage.nodes.stop(0).await;
+    run_with_new_sessions(&mut stage, 0, 3).await;
+    has_sessions(&stage, 0, 3).await;
 
     bot.noticed("message", &stage.busy_on([ShardId(0)])).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
@@ -152,30 +161,10 @@ async fn a_bot_leaves_no_guild_when_another_node_changes_the_total() {
 
     stage.nodes.kill(1 - fuller);
     run_with_new_sessions(&mut stage, 1 - fuller, 7).await;
-    has_identified_again(&stage, fuller).await;
+    has_sessions(&stage, fuller, 2).await;
 
     // The first shard stays at its node.
     bot.noticed("message", &stage.busy_on([shards[0]])).await;
-    assert_eq!(joins_and_leaves(&bot), Default::default());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bot_leaves_no_guild_if_its_node_restarts_while_new_shards_identify() {
-    if !SCRIPT.can_run() {
-        return;
-    }
-    let mut stage = Stage::with_slow_identifies(Port::PerNode).await;
-    let mut bot = SCRIPT.start(&stage.url(0));
-    bot.ready().await;
-    bot.knows(|| stage.guilds()).await;
-    stage.nodes.stop(0).await;
-    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
-
-    stage.nodes.stop(0).await;
-    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
-    has_identified_again(&stage, 0).await;
-
-    bot.noticed("message", &stage.busy()).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
 }
 
@@ -197,4 +186,18 @@ async fn a_bot_leaves_no_guild_that_it_has_fetched_before_its_shard_has_identifi
     stage.nodes.are_whole().await;
     bot.knows(|| stage.guilds()).await;
     assert_eq!(joins_and_leaves(&bot), Default::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_former_guilds_are_in_a_file_only_until_all_new_shards_have_identified() {
+    let mut stage = Stage::with_slow_identifies(Port::PerNode).await;
+    let file = stage.nodes.data_dirs[0].join("former-guilds");
+    stage.nodes.stop(0).await;
+    assert!(!file.exists());
+
+    run_with_new_sessions(&mut stage, 0, 3).await;
+
+    until("the file is written", async || file.exists()).await;
+    until("the file is removed", async || !file.exists()).await;
+    assert!(stage.nodes.are_connected());
 }

@@ -89,6 +89,7 @@ impl Parts {
             member.me,
             self.token.clone(),
             self.endpoints.rest.interactions.clock().clone(),
+            &self.config.data_dir,
         );
         self.endpoints.open(gateway, per_node.with_presence(presence));
     }

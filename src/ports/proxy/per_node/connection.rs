@@ -259,12 +259,8 @@ impl<'a> PerNodeConnection<'a> {
         }
         let began = Instant::now();
         let hub = Arc::clone(self.hub);
-        let needs_all_guilds = self.has_guilds_of_last_run(Library::of(&library), share);
         let (mut guard, subscription, mut opening) = self
             .meanwhile(async move {
-                if needs_all_guilds {
-                    hub.until_guilds_are_known(share).await;
-                }
                 let guard = hub.claims.take(share).await;
                 let subscription = hub.subscribe(share).await;
                 let opening = hub.sources(share).open(&subscription).await;

@@ -1,23 +1,20 @@
 //! What the connections of the port share.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    future::pending,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeSet, fmt, future::pending, path::Path, sync::Arc};
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
-use crate::groups::{Group, Groups};
-use apolo_base::log::warn;
-use apolo_base::model::{
-    GuildId, NodeId, PortProcess, ShardId, ShardSet, ShardShare, ShardTotal, Token,
-    Unpoisoned as _, shard_for_guild,
+use super::{
+    all_guilds::{GuildMemory, has_guild},
+    named::NamedGuilds,
+    opening::Sources,
+    share_claims::ShareClaims,
+    voice::VoiceCalls,
 };
+use crate::groups::{Group, Groups};
+use apolo_base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
 use apolo_consensus::state::State;
 use apolo_discord::gateway::DiscordClock;
 use apolo_shards::agent::ShardRegistry;
@@ -30,8 +27,7 @@ pub struct Hub {
     pub(crate) states: watch::Receiver<Arc<State>>,
     /// The state when the node's last process ended.
     restored: Arc<State>,
-    /// The last state in which each shard had its guild counts.
-    last_counted: Mutex<Arc<State>>,
+    pub(super) guilds: GuildMemory,
     pub(crate) me: NodeId,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
@@ -59,6 +55,7 @@ impl Hub {
         me: NodeId,
         token: Token,
         clock: DiscordClock,
+        data_dir: &Path,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
         let (named, presence) = (NamedGuilds::default(), json!({}));
@@ -66,8 +63,8 @@ impl Hub {
             groups,
             group,
             registry,
+            guilds: GuildMemory::load(states.clone(), Arc::clone(&restored), data_dir),
             states,
-            last_counted: Mutex::new(Arc::clone(&restored)),
             restored,
             me,
             token,
@@ -83,6 +80,11 @@ impl Hub {
     /// Sets the presence that the node's shards identify with.
     pub fn with_presence(self, presence: Option<Value>) -> Self {
         Self { presence: presence.unwrap_or(self.presence), ..self }
+    }
+
+    /// Keeps what the port must know after a restart in the data directory, until `stop`.
+    pub(crate) async fn keep_files(self: Arc<Self>, stop: CancellationToken) {
+        self.guilds.keep_file(&stop).await;
     }
 
     /// The source of guilds for a process with this share of the shards.
@@ -113,50 +115,6 @@ impl Hub {
     /// Whether the bot was known to be in this guild when the node's last process ended.
     pub(super) fn had_guild(&self, guild: GuildId) -> bool {
         has_guild(&self.restored, guild) == Some(true)
-    }
-
-    /// Whether the last counts of this guild's shard lack the guild. Without any counts, the bot may be in it.
-    pub(super) fn lacks_guild(&self, guild: GuildId) -> bool {
-        let counted = has_guild(&self.states.borrow(), guild);
-        counted.or_else(|| has_guild(&self.last_counted.lock().unpoisoned(), guild)) == Some(false)
-    }
-
-    /// Remembers the guild counts while each shard has some, because `--new-sessions` clears them.
-    pub(super) fn remember_counts(&self) {
-        let state = Arc::clone(&self.states.borrow());
-        if has_counts(&state, |_| true) {
-            *self.last_counted.lock().unpoisoned() = state;
-        }
-    }
-
-    /// Waits until [`Self::guilds_everywhere`] knows all guilds in this share. That takes time only if the node has started
-    /// while new shards were identifying, and so remembers no earlier counts.
-    pub(super) async fn until_guilds_are_known(&self, share: ShardShare) {
-        let has_share = |state: &Arc<State>| has_counts(state, |shard| share.has(shard));
-        if has_counts(&self.last_counted.lock().unpoisoned(), |_| true)
-            || has_share(&self.states.borrow())
-        {
-            return;
-        }
-        warn!(
-            "a running process of discord.js gets READY only when all shards have identified, because it would report that the bot has left their guilds; a new process does not wait"
-        );
-        // If the node ends meanwhile, it closes its connections.
-        let _ = self.states.clone().wait_for(has_share).await;
-    }
-
-    /// All guilds in this share, on whichever node. A shard that has not identified yet has those of the last counts.
-    pub(super) fn guilds_everywhere(
-        &self,
-        share: ShardShare,
-        total: ShardTotal,
-    ) -> BTreeSet<GuildId> {
-        let state = Arc::clone(&self.states.borrow());
-        let earlier = Arc::clone(&self.last_counted.lock().unpoisoned());
-        let is_uncounted =
-            |guild: &GuildId| !state.guild_counts().contains_key(&shard_for_guild(*guild, total));
-        let guilds = counted_guilds(&state).chain(counted_guilds(&earlier).filter(is_uncounted));
-        guilds.filter(|guild| share.has(shard_for_guild(*guild, total))).collect()
     }
 
     /// The intents of the cluster.
@@ -194,24 +152,4 @@ impl Hub {
     pub(super) fn total(&self) -> Option<ShardTotal> {
         self.states.borrow().cluster_config().map(|config| config.total)
     }
-}
-
-/// Whether the bot is in this guild, by the committed counts. `None` if the guild's shard has none.
-fn has_guild(state: &State, guild: GuildId) -> Option<bool> {
-    let shard = shard_for_guild(guild, state.cluster_config()?.total);
-    let guilds = state.guild_counts().get(&shard)?.guilds();
-    Some(guilds.binary_search_by_key(&guild, |size| size.guild).is_ok())
-}
-
-/// Whether each of these shards has its guild counts.
-fn has_counts(state: &State, is_meant: impl Fn(ShardId) -> bool) -> bool {
-    state.cluster_config().is_some_and(|config| {
-        let mut shards = config.total.shards().filter(|shard| is_meant(*shard));
-        shards.all(|shard| state.guild_counts().contains_key(&shard))
-    })
-}
-
-fn counted_guilds(state: &State) -> impl Iterator<Item = GuildId> {
-    let counts = state.guild_counts().iter().filter(|(shard, _)| !shard.is_side());
-    counts.flat_map(|(_, counts)| counts.guilds()).map(|size| size.guild)
 }

@@ -47,7 +47,7 @@ impl PerNodeConnection<'_> {
         let places = waiting.iter().map(TakenEvent::place);
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
-        let kept = self.guilds_to_keep(library, share, total, &ids, &waiting);
+        let kept = self.guilds_to_keep(library, share, &ids, &waiting);
         let (named, clock) = (self.hub.named.clone(), self.hub.clock.clone());
         let shards = ClusterShards { named, total, set: self.set, clock };
         let mut session =
@@ -149,7 +149,6 @@ impl PerNodeConnection<'_> {
             return Ok(());
         }
         let hub = Arc::clone(self.hub);
-        hub.remember_counts();
         let sources = hub.sources(session.share());
         let running = sources.running(&session.known).await;
         let Moves { come, gone } =

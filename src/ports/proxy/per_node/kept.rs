@@ -22,28 +22,19 @@ impl PerNodeConnection<'_> {
         own_login(self.recent_login, self.hub.claims.with_record(share, |record| record.began))
     }
 
-    /// Whether the process may have guilds that this node has sent before its restart, and would report a leave for those
-    /// that READY lacks.
-    pub(super) fn has_guilds_of_last_run(&self, library: Library, share: ShardShare) -> bool {
-        library.leaves_unnamed_guilds()
-            && self.own_login(share).is_none()
-            && self.hub.claims.with_record(share, |record| record.began.is_none())
-    }
-
     /// The guilds that a session's first READY must name besides those that are `sent`. A new process gets none, because
     /// they would stay in its cache.
     pub(super) fn guilds_to_keep(
         &self,
         library: Library,
         share: ShardShare,
-        total: ShardTotal,
         sent: &[GuildId],
         waiting: &VecDeque<TakenEvent>,
     ) -> BTreeSet<GuildId> {
         if !library.leaves_unnamed_guilds() || self.own_login(share).is_some() {
             return BTreeSet::new();
         }
-        let mut kept = self.hub.guilds_everywhere(share, total);
+        let mut kept = self.hub.guilds.now().in_share(share);
         for guild in sent {
             kept.remove(guild);
         }
@@ -66,7 +57,8 @@ impl PerNodeConnection<'_> {
     pub(super) fn follow_fetched_guilds(&self, session: &mut PerNodeSession, total: ShardTotal) {
         let mut fetched = self.requests.fetched_guilds(session.login);
         fetched.retain(|guild| session.share().has(shard_for_guild(*guild, total)));
-        session.fetched.follow(fetched, |guild| self.hub.lacks_guild(guild));
+        let guilds = self.hub.guilds.now();
+        session.fetched.follow(fetched, |guild| guilds.lacks(guild));
     }
 }
 

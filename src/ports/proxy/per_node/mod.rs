@@ -19,8 +19,9 @@
 //! 4. `session` sends the events. `known` decides which ones, and `journal` tracks what the process has read.
 //!    `named` tells joins from the guilds of a new Discord session.
 //! 5. When shards move, `introduce` sends the bot their guilds, in the way that its `library` needs. `kept` says
-//!    which other guilds a READY must name, such as those in `fetched`.
+//!    which other guilds a READY must name, from `all_guilds` and `fetched`.
 
+mod all_guilds;
 mod commands;
 mod connection;
 mod fetched;
