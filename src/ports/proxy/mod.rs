@@ -63,7 +63,7 @@ pub use counters::{BotShardCounters, BotShardCounts};
 pub use gateway::GatewayPort;
 pub use last_refusal::LastRefusal;
 pub use own_api::BotMessages;
-pub use per_node::Hub;
+pub use per_node::{GuildMemory, Hub};
 #[cfg(any(test, feature = "testing"))]
 pub use rest::fuzz_detour;
 pub use rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours};

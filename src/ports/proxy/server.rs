@@ -171,10 +171,7 @@ impl Server {
 
     /// Lets bots connect. Call it once the node is a member of its cluster.
     pub fn open(&self, hub: Hub) {
-        let hub = Arc::new(hub);
-        let keeping = Arc::clone(&hub).keep_files(self.stop.clone());
-        self.tasks.spawn(vital("the files of the per-node port", keeping));
-        let _ = self.shared.behind.set(Behind::Node(hub));
+        let _ = self.shared.behind.set(Behind::Node(Arc::new(hub)));
         self.shared.is_member.send_replace(true);
     }
 

@@ -67,6 +67,11 @@ impl Stage {
         Self { nodes: Nodes::launch(discord, 2, &[]).await, port }
     }
 
+    /// Starts three nodes, and waits until the cluster is whole.
+    pub(super) async fn three(port: Port, discord: Options) -> Self {
+        Self { nodes: Nodes::start_with(discord, 3, &[]).await, port }
+    }
+
     pub(super) fn url(&self, nth: usize) -> String {
         self.port.url(&self.nodes, nth)
     }

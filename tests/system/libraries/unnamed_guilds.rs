@@ -201,3 +201,19 @@ async fn the_former_guilds_are_in_a_file_only_until_all_new_shards_have_identifi
     until("the file is removed", async || !file.exists()).await;
     assert!(stage.nodes.are_connected());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_refused_for_its_old_total_keeps_the_former_guilds() {
+    let mut stage = Stage::three(Port::PerNode, small_bot(3, 0.0)).await;
+    stage.nodes.stop(2).await;
+    stage.nodes.stop(0).await;
+    stage.nodes.discord.inject(Fault::NoReady.on([5])).expect("it can strike");
+    run_with_new_sessions(&mut stage, 0, 6).await;
+
+    let mut command = stage.nodes.node_command(2);
+    command.args(["--total-shards", "3"]);
+    stage.nodes.spawn(2, command).expect("it starts");
+
+    assert!(!stage.nodes.ended(2).await.success());
+    assert!(stage.nodes.data_dirs[2].join("former-guilds").exists());
+}

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{FutureExt as _, join, join4};
+use futures_util::future::{FutureExt as _, join, join3, join4};
 use tokio::{
     runtime,
     sync::{Notify, watch},
@@ -136,12 +136,14 @@ impl Parts {
         let (control, handles) = LeaderLoop::new(&voter, options);
         let (heard_groups, heard_reach) = (control.groups(), control.reach());
         let control = self.threads.spawn(control.run(stop.rest.clone()));
-        // 2. Wait until shards can connect to Discord.
+        // 2. Wait until shards can connect to Discord. The node applies entries meanwhile, even if its start then fails.
+        let (guilds, guild_file) = self.remember_guilds(&member, &stop.rest);
         let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
         {
             Ok(settled) => settled,
             Err(error) => {
-                return Err(Box::pin(self.give_up(member, raft, control, stop, error)).await);
+                let tasks = [control, guild_file];
+                return Err(Box::pin(self.give_up(member, raft, tasks, stop, error)).await);
             }
         };
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
@@ -163,11 +165,11 @@ impl Parts {
         let view = self.view(&member, &discord, &services, admin.clone(), &links);
         self.show(view, &member, &stop.rest);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
-        self.let_bots_in(&member, bot_token, &services, links);
+        self.let_bots_in(&member, bot_token, &services, links, guilds);
         // 5. Start the node's tasks.
         let group_reports =
             groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let tasks = join(committing, group_reports).map(drop);
+        let tasks = join3(committing, group_reports, guild_file).map(drop);
         let upkeep = self.start_background_tasks(&member, tasks, &stop.rest);
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
@@ -263,7 +265,7 @@ impl Parts {
         self,
         member: ClusterMember,
         raft: RaftHandle,
-        control: JoinHandle<()>,
+        tasks: [JoinHandle<()>; 2],
         stop: Stops,
         error: NodeError,
     ) -> NodeError {
@@ -277,7 +279,9 @@ impl Parts {
             }
         }
         stop.rest.cancel();
-        let _ = control.await;
+        for task in tasks {
+            let _ = task.await;
+        }
         self.http.stop().await;
         // These hold the store open, which has to be closed now.
         drop((raft, self.startup_status));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -17,7 +17,7 @@ use apolo_base::vital::vital;
 use apolo_consensus::state::State;
 use apolo_ports::api;
 use apolo_ports::consumer::{ConsumerHub, GROUP_DEFAULT, Group};
-use apolo_ports::proxy;
+use apolo_ports::proxy::{self, GuildMemory};
 use apolo_ports::relay::{Relay, RelayOptions};
 use apolo_shards::backlog::Backlogs;
 
@@ -34,6 +34,24 @@ impl BotLinks {
 }
 
 impl Parts {
+    /// Follows the bot's guilds for the per-node port. The task keeps their file until `stop`.
+    pub(super) fn remember_guilds(
+        &self,
+        member: &ClusterMember,
+        stop: &CancellationToken,
+    ) -> (Arc<GuildMemory>, JoinHandle<()>) {
+        let (states, restored) = (member.raft.states(), member.raft.restored_state());
+        let guilds = Arc::new(GuildMemory::load(states, restored, &self.config.data_dir));
+        let (kept, stop) = (Arc::clone(&guilds), stop.clone());
+        let has_port = self.endpoints.per_node.is_some();
+        let keeping = async move {
+            if has_port {
+                kept.keep_file(&stop).await;
+            }
+        };
+        (guilds, tokio::spawn(vital("the task that saves the former guilds", keeping)))
+    }
+
     /// Starts the links, which run until `stop`.
     pub(super) fn start_bot_links(
         &self,
@@ -55,6 +73,7 @@ impl Parts {
         token: Option<Token>,
         services: &Services,
         BotLinks { relay, intents }: BotLinks,
+        guilds: Arc<GuildMemory>,
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
@@ -89,7 +108,7 @@ impl Parts {
             member.me,
             self.token.clone(),
             self.endpoints.rest.interactions.clock().clone(),
-            &self.config.data_dir,
+            guilds,
         );
         self.endpoints.open(gateway, per_node.with_presence(presence));
     }

@@ -26,7 +26,7 @@ const VERSION: u8 = 1;
 
 /// Follows the guild counts, and keeps the file.
 #[derive(Debug)]
-pub(super) struct GuildMemory {
+pub struct GuildMemory {
     states: watch::Receiver<Arc<State>>,
     data_dir: PathBuf,
     last: Mutex<AllGuilds>,
@@ -44,7 +44,7 @@ pub(super) struct AllGuilds {
 
 impl GuildMemory {
     /// `restored` is the state when the node's last process ended. This blocks.
-    pub(super) fn load(
+    pub fn load(
         states: watch::Receiver<Arc<State>>,
         restored: Arc<State>,
         data_dir: &Path,
@@ -62,7 +62,7 @@ impl GuildMemory {
     }
 
     /// Keeps the file up to date until `stop`, and once more then.
-    pub(super) async fn keep_file(&self, stop: &CancellationToken) {
+    pub async fn keep_file(&self, stop: &CancellationToken) {
         let (mut states, mut saved) = (self.states.clone(), Arc::clone(&self.loaded));
         let mut is_running = true;
         loop {
@@ -138,15 +138,17 @@ fn total(state: &State) -> Option<ShardTotal> {
     state.cluster_config().map(|config| config.total)
 }
 
-/// A missing or damaged file has no guilds.
+/// A missing or damaged file has no guilds. A damaged one is removed, so that it causes only one warning.
 fn read_file(data_dir: &Path) -> BTreeSet<GuildId> {
-    let read = match fs::read(data_dir.join(FORMER_GUILDS)) {
+    let path = data_dir.join(FORMER_GUILDS);
+    let read = match fs::read(&path) {
         Ok(bytes) => codec::decode(VERSION, &bytes).map_err(|error| error.to_string()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(error.to_string()),
     };
     read.unwrap_or_else(|error| {
         warn!(%error, "can't read `{FORMER_GUILDS}` in the data directory; until all shards have identified, discord.js may report false leaves on the per-node port");
+        let _ = fs::remove_file(path);
         BTreeSet::new()
     })
 }
@@ -181,13 +183,15 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_has_no_guilds() {
+    fn a_damaged_file_has_no_guilds_and_is_removed() {
         let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(FORMER_GUILDS);
 
         for bytes in [&[][..], &[1, 2, 5], &[2, 1, 5]] {
-            fs::write(folder.path().join(FORMER_GUILDS), bytes).unwrap();
+            fs::write(&path, bytes).unwrap();
 
             assert!(read_file(folder.path()).is_empty());
+            assert!(!path.exists());
         }
     }
 }

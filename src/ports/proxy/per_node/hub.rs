@@ -1,10 +1,10 @@
 //! What the connections of the port share.
 
-use std::{collections::BTreeSet, fmt, future::pending, path::Path, sync::Arc};
+use std::{collections::BTreeSet, fmt, future::pending, sync::Arc};
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::task::TaskTracker;
 
 use super::{
     all_guilds::{GuildMemory, has_guild},
@@ -27,7 +27,7 @@ pub struct Hub {
     pub(crate) states: watch::Receiver<Arc<State>>,
     /// The state when the node's last process ended.
     restored: Arc<State>,
-    pub(super) guilds: GuildMemory,
+    pub(super) guilds: Arc<GuildMemory>,
     pub(crate) me: NodeId,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
@@ -55,7 +55,7 @@ impl Hub {
         me: NodeId,
         token: Token,
         clock: DiscordClock,
-        data_dir: &Path,
+        guilds: Arc<GuildMemory>,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
         let (named, presence) = (NamedGuilds::default(), json!({}));
@@ -63,7 +63,7 @@ impl Hub {
             groups,
             group,
             registry,
-            guilds: GuildMemory::load(states.clone(), Arc::clone(&restored), data_dir),
+            guilds,
             states,
             restored,
             me,
@@ -80,11 +80,6 @@ impl Hub {
     /// Sets the presence that the node's shards identify with.
     pub fn with_presence(self, presence: Option<Value>) -> Self {
         Self { presence: presence.unwrap_or(self.presence), ..self }
-    }
-
-    /// Keeps what the port must know after a restart in the data directory, until `stop`.
-    pub(crate) async fn keep_files(self: Arc<Self>, stop: CancellationToken) {
-        self.guilds.keep_file(&stop).await;
     }
 
     /// The source of guilds for a process with this share of the shards.

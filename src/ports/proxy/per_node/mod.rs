@@ -38,5 +38,6 @@ mod socket;
 mod succession;
 mod voice;
 
+pub use all_guilds::GuildMemory;
 pub(super) use connection::PerNodeConnection;
 pub use hub::Hub;
