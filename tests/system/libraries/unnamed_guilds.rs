@@ -1,7 +1,7 @@
 //! discord.js reports a leave for each guild in its cache that a READY does not name. On the per-node port, that must not
 //! happen to a guild that the bot is in.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, process::Command};
 
 use apolo::{
     GuildId, ShardId, ShardTotal, shard_for_guild,
@@ -216,4 +216,19 @@ async fn a_node_that_is_refused_for_its_old_total_keeps_the_former_guilds() {
 
     assert!(!stage.nodes.ended(2).await.success());
     assert!(stage.nodes.data_dirs[2].join("former-guilds").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_stops_although_the_file_of_the_former_guilds_hangs() {
+    let mut stage = Stage::with_slow_identifies(Port::PerNode).await;
+    stage.nodes.stop(0).await;
+    let pipe = stage.nodes.data_dirs[0].join("former-guilds.new");
+    assert!(Command::new("mkfifo").arg(pipe).status().expect("it starts").success());
+    run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
+    let stops = |stage: &Stage| stage.nodes.log(0).matches("stop: stopped").count();
+    let before = stops(&stage);
+
+    stage.nodes.signal(0, "TERM");
+
+    until("the node has stopped", async || stops(&stage) > before).await;
 }

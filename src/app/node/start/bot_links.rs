@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -10,7 +10,7 @@ use super::{
     member::ClusterMember,
     presence,
 };
-use crate::app::node::{consumers::BotPort, intents::LearnedIntents};
+use crate::app::node::{consumers::BotPort, history::FILES_WITHIN, intents::LearnedIntents};
 use apolo_base::config::host_name;
 use apolo_base::model::Token;
 use apolo_base::vital::vital;
@@ -45,8 +45,16 @@ impl Parts {
         let (kept, stop) = (Arc::clone(&guilds), stop.clone());
         let has_port = self.endpoints.per_node.is_some();
         let keeping = async move {
+            // A disk that hangs must not hold up the node's stop.
+            let late = async {
+                stop.cancelled().await;
+                sleep(FILES_WITHIN).await;
+            };
             if has_port {
-                kept.keep_file(&stop).await;
+                tokio::select! {
+                    () = kept.keep_file(&stop) => {}
+                    () = late => {}
+                }
             }
         };
         (guilds, tokio::spawn(vital("the task that saves the former guilds", keeping)))

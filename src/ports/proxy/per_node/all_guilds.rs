@@ -142,13 +142,15 @@ fn total(state: &State) -> Option<ShardTotal> {
 fn read_file(data_dir: &Path) -> BTreeSet<GuildId> {
     let path = data_dir.join(FORMER_GUILDS);
     let read = match fs::read(&path) {
-        Ok(bytes) => codec::decode(VERSION, &bytes).map_err(|error| error.to_string()),
+        Ok(bytes) => codec::decode(VERSION, &bytes).map_err(|error| {
+            let _ = fs::remove_file(&path);
+            error.to_string()
+        }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(error.to_string()),
     };
     read.unwrap_or_else(|error| {
         warn!(%error, "can't read `{FORMER_GUILDS}` in the data directory; until all shards have identified, discord.js may report false leaves on the per-node port");
-        let _ = fs::remove_file(path);
         BTreeSet::new()
     })
 }
