@@ -5,7 +5,10 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
+    thread,
 };
+
+use tokio::sync::oneshot;
 
 /// The directory of the database.
 pub const SLED: &str = "sled";
@@ -107,6 +110,19 @@ pub fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()
     file.sync_all()?;
     fs::rename(new, directory.join(name))?;
     fs::File::open(directory)?.sync_all()
+}
+
+/// Does work on files. Unlike a blocking task, a thread that hangs on the disk does not keep the process from ending.
+///
+/// # Errors
+///
+/// If the work fails, or no thread can be started.
+pub async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (done, result) = oneshot::channel();
+    thread::Builder::new().name("files".to_owned()).spawn(move || drop(done.send(work())))?;
+    result.await.map_err(io::Error::other)?
 }
 
 /// Whether the directory has a node's files in it.

@@ -225,10 +225,9 @@ async fn a_node_stops_although_the_file_of_the_former_guilds_hangs() {
     let pipe = stage.nodes.data_dirs[0].join("former-guilds.new");
     assert!(Command::new("mkfifo").arg(pipe).status().expect("it starts").success());
     run_with_new_sessions(&mut stage, 0, SLOW_SHARDS).await;
-    let stops = |stage: &Stage| stage.nodes.log(0).matches("stop: stopped").count();
-    let before = stops(&stage);
 
     stage.nodes.signal(0, "TERM");
 
-    until("the node has stopped", async || stops(&stage) > before).await;
+    assert!(stage.nodes.ended(0).await.success());
+    assert!(stage.nodes.log(0).contains("too slow to note the bot's guilds"));
 }

@@ -10,22 +10,17 @@ mod file;
 
 use std::{
     collections::BTreeMap,
-    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
-    thread,
     time::Duration,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::BotOutput;
-use apolo_base::data_dir::HISTORY;
+use apolo_base::data_dir::{HISTORY, on_own_thread};
 use apolo_base::log::warn;
 use apolo_base::model::Unpoisoned as _;
 use apolo_ports::timeline::Timeline;
@@ -127,13 +122,4 @@ impl History {
             warn!(%error, "could not save {HISTORY}/{name}, so a restart loses that history");
         }
     }
-}
-
-/// Unlike a blocking task, a thread that hangs on the disk does not keep the process from ending.
-async fn on_own_thread<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let (done, result) = oneshot::channel();
-    thread::Builder::new().name("history".to_owned()).spawn(move || drop(done.send(work())))?;
-    result.await.map_err(io::Error::other)?
 }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::app::node::{consumers::BotPort, history::FILES_WITHIN, intents::LearnedIntents};
 use apolo_base::config::host_name;
+use apolo_base::log::warn;
 use apolo_base::model::Token;
 use apolo_base::vital::vital;
 use apolo_consensus::state::State;
@@ -49,6 +50,9 @@ impl Parts {
             let late = async {
                 stop.cancelled().await;
                 sleep(FILES_WITHIN).await;
+                warn!(
+                    "the disk is too slow to note the bot's guilds; start this node only after all shards have identified, or discord.js may report false leaves on the per-node port"
+                );
             };
             if has_port {
                 tokio::select! {

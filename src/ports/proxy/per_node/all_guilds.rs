@@ -15,8 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use apolo_base::codec;
-use apolo_base::data_dir::{FORMER_GUILDS, replace_file};
-use apolo_base::hooks::spawn_blocking;
+use apolo_base::data_dir::{FORMER_GUILDS, on_own_thread, replace_file};
 use apolo_base::log::warn;
 use apolo_base::model::{GuildId, ShardShare, ShardTotal, Unpoisoned as _, shard_for_guild};
 use apolo_consensus::state::State;
@@ -70,8 +69,7 @@ impl GuildMemory {
             if !Arc::ptr_eq(&former, &saved) {
                 saved = Arc::clone(&former);
                 let data_dir = self.data_dir.clone();
-                let saving = spawn_blocking(move || write_file(&data_dir, &former));
-                if let Err(error) = saving.await.expect("saving a file does not panic") {
+                if let Err(error) = on_own_thread(move || write_file(&data_dir, &former)).await {
                     warn!(%error, "could not note the bot's guilds in the data directory; restart this node only after all shards have identified");
                 }
             }
