@@ -51,7 +51,7 @@ impl Parts {
                 stop.cancelled().await;
                 sleep(FILES_WITHIN).await;
                 warn!(
-                    "the disk is too slow to note the bot's guilds; start this node only after all shards have identified, or discord.js may report false leaves on the per-node port"
+                    "the disk is too slow to note the bot's guilds; if discord.js runs on the per-node port, restart it with this node, or it may report false leaves"
                 );
             };
             if has_port {
