@@ -1,6 +1,7 @@
 //! The bot's node is drained or stops, and the successor has a trial.
 
 use super::*;
+use crate::simulation::plan::millis;
 
 const FAILED_TRIAL: &str = "the bot does not move to this node";
 
@@ -145,6 +146,44 @@ scenarios!(
         run.loses_nothing(2);
         assert!(successor.is_alive());
         assert_eq!(successor.count("MESSAGE_CREATE"), before);
+    }
+
+    fn a_successor_that_a_deploy_displaces_has_not_failed(stage: &mut Stage) {
+        let (run, _, at) = stage.hosts(3, "");
+        run.edit(others(at), |it| it.start = seconds(4));
+        // The deploy's process logs in before the successor, while that loads its guilds, or in its trial.
+        let start = millis(3_000, 8_000);
+        run.edit([at], |it| it.start = start);
+        run.allow_repeats();
+        run.deploy();
+
+        run.suffer([Drained(at)]);
+
+        run.within(40, "the bot leaves the drained node", |run| {
+            for machine in others(at) {
+                assert_eq!(run.states.newest.failure_of(run.id(machine)), None);
+            }
+            run.world.living().iter().all(|it| it.machine() != Some(at))
+        });
+        run.only_process(5);
+        run.loses_nothing(5);
+    }
+
+    fn a_successor_that_crashes_during_a_deploy_gets_no_second_trial(stage: &mut Stage) {
+        let (run, bot, at) = stage.hosts(3, "");
+        run.edit([at], |it| it.is_stuck = true);
+        run.edit(others(at), |it| it.crashes_after = Some(seconds(2)));
+        run.deploy();
+
+        run.suffer([Drained(at)]);
+
+        run.within(30, "both successors fail", |run| {
+            others(at).iter().all(|it| run.states.newest.failure_of(run.id(*it)).is_some())
+        });
+        assert_eq!((logged(FAILED_TRIAL), run.world.processes.lock().len()), (2, 4));
+        assert!(bot.is_alive());
+        run.world.living().into_iter().filter(|it| it.id != bot.id).for_each(Process::kill);
+        assert_eq!(run.only_process(10).id, bot.id);
     }
 
     fn with_stop_first_a_successor_has_no_trial(stage: &mut Stage) {
