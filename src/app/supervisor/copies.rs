@@ -196,7 +196,6 @@ impl CopyRunner {
     /// Runs one copy until the cluster takes it away, except while this node is cut off.
     async fn keep(&self, id: CopyId, copy: BotCopy, ending: &CancellationToken) {
         let (bot_shard, is_trial) = (copy.bot_shard, copy.reason == StartReason::Trial);
-        let mut may_repeat_trial = true;
         loop {
             tokio::select! {
                 biased;
@@ -215,7 +214,6 @@ impl CopyRunner {
                 shard: bot_shard,
                 always_restarts: true,
                 trial,
-                may_repeat_trial,
             });
             let _bar;
             tokio::select! {
@@ -235,7 +233,6 @@ impl CopyRunner {
                     ending.run_until_cancelled(self.host.judge(id, Some(shortened(&reason)))).await;
                     break;
                 }
-                BotEnd::Displaced = bot.ended() => may_repeat_trial = false,
                 () = self.pause_while_cut_off(id, &bot) => {}
                 never = self.report(id, &bot) => never,
                 never = self.deploy_in_turn(id, &bot) => never,

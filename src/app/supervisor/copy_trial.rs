@@ -55,13 +55,6 @@ impl Supervision {
             }
             return Verdict::Passed;
         };
-        if trial == CopyTrial::Move && self.options.may_repeat_trial && self.is_displaced(&reason) {
-            info!(
-                "another process of the bot has taken over during the trial here, so the trial is repeated"
-            );
-            self.end = BotEnd::Displaced;
-            return Verdict::Failed { works: true };
-        }
         let works = matches!(reason, DeployError::Replaced);
         self.end = BotEnd::FailedTrial(reason.to_string());
         if trial == CopyTrial::Release {
@@ -71,11 +64,5 @@ impl Supervision {
             metrics::counter!("apolo_bot_crashes_total").increment(1);
         }
         Verdict::Failed { works }
-    }
-
-    /// Whether the trial has ended only because another process has logged in, such as that of a deploy on the old node.
-    fn is_displaced(&self, reason: &DeployError) -> bool {
-        matches!(reason, DeployError::Disconnected | DeployError::NeverReady)
-            && self.running.as_ref().is_some_and(|it| it.claims.is_displaced())
     }
 }

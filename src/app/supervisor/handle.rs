@@ -65,8 +65,6 @@ pub(crate) enum BotEnd {
     /// With status 0.
     Exited,
     FailedTrial(String),
-    /// Another process took over during the trial of a move, which therefore says nothing about this one.
-    Displaced,
     NotRunnable {
         reason: String,
         status: u8,

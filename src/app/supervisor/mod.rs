@@ -128,8 +128,6 @@ pub(crate) struct CopyOptions {
     always_restarts: bool,
     /// The copy ends unless it passes this.
     trial: Option<CopyTrial>,
-    /// Whether the trial of a move may end without a verdict if another process takes over. That is allowed once.
-    may_repeat_trial: bool,
 }
 
 /// Why a bot or its node has ended for good.
@@ -263,7 +261,7 @@ impl SupervisedBot {
             () = async { meanwhile.await; pending().await } => {}
         }
         match self.ended().await {
-            BotEnd::Stopped | BotEnd::FailedTrial(_) | BotEnd::Displaced => {}
+            BotEnd::Stopped | BotEnd::FailedTrial(_) => {}
             BotEnd::Exited => info!(
                 "the bot has exited with status 0, so the node stops too; `--restart always` would start the bot again"
             ),

@@ -119,15 +119,15 @@ impl ProcessClaims {
         })
     }
 
-    /// Whether it is still connected, and has had to hand a claim over.
-    pub(super) fn is_displaced(&self) -> bool {
-        self.has_handed_over(&self.all())
-    }
-
     /// Whether it has handed all its claims over, and gets them back if its successor ends.
     pub(super) fn is_only_displaced(&self) -> bool {
         let claims = self.all();
-        self.held(&claims).next().is_none() && self.has_handed_over(&claims)
+        let mut waiters = claims.waiting().iter();
+        self.held(&claims).next().is_none()
+            && waiters.any(|waiter| {
+                waiter.request == ClaimRequest::Fallback
+                    && self.is_own(waiter.node, &waiter.process)
+            })
     }
 
     /// Whether it waits for the end of another process.
@@ -223,11 +223,6 @@ impl ProcessClaims {
         }
         let node = self.node.as_ref()?;
         Some(node.ending.hold_at_once(sessions))
-    }
-
-    fn has_handed_over(&self, claims: &Claims) -> bool {
-        let mut own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
-        own.any(|it| it.request == ClaimRequest::Fallback)
     }
 
     fn all(&self) -> Arc<Claims> {

@@ -22,6 +22,22 @@ impl Run {
         find(self).expect("it was just found")
     }
 
+    /// Waits until the first successor has the bot, although a second process has started on the old node.
+    #[track_caller]
+    fn moves_at_the_first_try(&mut self, from: usize, limit: u64) {
+        self.within(limit, "the bot leaves the drained node", |run| {
+            for machine in others(from) {
+                assert_eq!(run.states.newest.failure_of(run.id(machine)), None);
+            }
+            let living = run.world.living();
+            run.states.newest.copies().placed.len() == 1
+                && living.iter().all(|process| process.machine() != Some(from))
+        });
+        self.only_process(5);
+        self.loses_nothing(5);
+        assert_eq!(self.world.processes.lock().len(), 3);
+    }
+
     /// Drains the bot's node while both other machines have this code, with which the bot must stay.
     fn stays_despite(&mut self, bot: &Process, code: impl Fn(&mut Habits), limit: u64) {
         let at = bot.machine().expect("a node has started it");
@@ -148,42 +164,29 @@ scenarios!(
         assert_eq!(successor.count("MESSAGE_CREATE"), before);
     }
 
-    fn a_successor_that_a_deploy_displaces_has_not_failed(stage: &mut Stage) {
+    fn the_new_process_of_a_deploy_leaves_a_slow_successor_its_trial(stage: &mut Stage) {
         let (run, _, at) = stage.hosts(3, "");
-        run.edit(others(at), |it| it.start = seconds(4));
+        run.edit(others(at), |it| it.start = seconds(20));
         // The deploy's process logs in before the successor, while that loads its guilds, or in its trial.
-        let start = millis(3_000, 8_000);
+        let start = millis(19_000, 24_000);
         run.edit([at], |it| it.start = start);
         run.allow_repeats();
         run.deploy();
 
         run.suffer([Drained(at)]);
 
-        run.within(40, "the bot leaves the drained node", |run| {
-            for machine in others(at) {
-                assert_eq!(run.states.newest.failure_of(run.id(machine)), None);
-            }
-            run.world.living().iter().all(|it| it.machine() != Some(at))
-        });
-        run.only_process(5);
-        run.loses_nothing(5);
+        run.moves_at_the_first_try(at, 35);
     }
 
-    fn a_successor_that_crashes_during_a_deploy_gets_no_second_trial(stage: &mut Stage) {
+    fn a_process_that_restarts_on_the_old_node_leaves_the_successor_its_trial(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([at], |it| it.is_stuck = true);
-        run.edit(others(at), |it| it.crashes_after = Some(seconds(2)));
-        run.deploy();
-
+        run.edit([at], |it| it.start = seconds(1));
         run.suffer([Drained(at)]);
+        run.successor_of(bot);
 
-        run.within(30, "both successors fail", |run| {
-            others(at).iter().all(|it| run.states.newest.failure_of(run.id(*it)).is_some())
-        });
-        assert_eq!((logged(FAILED_TRIAL), run.world.processes.lock().len()), (2, 4));
-        assert!(bot.is_alive());
-        run.world.living().into_iter().filter(|it| it.id != bot.id).for_each(Process::kill);
-        assert_eq!(run.only_process(10).id, bot.id);
+        bot.crash();
+
+        run.moves_at_the_first_try(at, 15);
     }
 
     fn with_stop_first_a_successor_has_no_trial(stage: &mut Stage) {

@@ -32,7 +32,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::claims::{ClaimRequest, ClaimStatus};
+use super::claims::{Claim, ClaimRequest, ClaimStatus};
 use super::{NodePresence, NodeRecord, Outcome, State};
 use apolo_base::model::{BotShard, Format, NodeId, ShardTotal};
 
@@ -205,6 +205,27 @@ impl State {
         there.any(|it| {
             it.request == ClaimRequest::Fallback && copy.overlaps(Some(it.process.bot_shard))
         })
+    }
+
+    /// Whether this is a successor's claim, and only processes of the copy before it want to take over.
+    #[must_use]
+    pub fn is_wanted_only_by_predecessor(&self, claim: &Claim) -> bool {
+        let bot_shard = claim.process.bot_shard;
+        let newest_copy_at = |node| {
+            let mut all = self.copies.placed.iter();
+            all.rfind(|(_, copy)| copy.node == node && copy.overlaps(Some(bot_shard)))
+        };
+        let Some((own_id, own)) = newest_copy_at(claim.node) else { return false };
+        let is_predecessor_at = |node| {
+            newest_copy_at(node)
+                .is_some_and(|(id, copy)| id < own_id && copy.bot_shard == own.bot_shard)
+        };
+        let claims = self.claims();
+        let mut takeovers = claims.waiting().iter().filter(|waiter| {
+            claims.request_of(waiter) == ClaimRequest::Takeover
+                && waiter.process.bot_shard.excludes(bot_shard)
+        });
+        !own.is_stopping && takeovers.all(|waiter| is_predecessor_at(waiter.node))
     }
 
     /// Whether the copy has its guilds, and gets the events. A successor reports that only after its trial.

@@ -50,6 +50,21 @@ fn a_new_copy_takes_a_lost_claim_at_once_even_after_a_failed_deploy() {
 }
 
 #[test]
+fn a_successor_keeps_its_claim_from_its_predecessor_and_from_no_other_process() {
+    for (holder, other, keeps) in [(2, 1, true), (1, 2, false), (2, 2, false), (2, 3, false)] {
+        let mut hosts = Hosts::new(0, false);
+        hosts.start_on(1);
+        hosts.start_on(2);
+        let ticket = hosts.identify(NodeId(holder), BotShard::ONLY);
+
+        hosts.identify(NodeId(other), BotShard::ONLY);
+
+        let claim = hosts.0.claims().with_ticket(ticket).unwrap();
+        assert_eq!(hosts.0.is_wanted_only_by_predecessor(claim), keeps, "{holder} and {other}");
+    }
+}
+
+#[test]
 fn commands_and_copies_keep_their_bytes() {
     let mut hosts = Hosts::new(2, false);
     let ids = hosts.start_on(1);

@@ -400,7 +400,16 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if !own.is_at_its_node() {
             return Err(Interruption::ClaimLost);
         }
-        Ok(state.claims().demand(own))
+        let demand = state.claims().demand(own);
+        // A successor would fail its trial if it handed over to a new process of the old node, such as that of a deploy.
+        // So that process waits until the successor has passed, or has lost its connection.
+        if demand == Some(Demand::Takeover)
+            && own.status == ClaimStatus::Connected
+            && state.is_wanted_only_by_predecessor(own)
+        {
+            return Ok(None);
+        }
+        Ok(demand)
     }
 
     fn follow_claim(&mut self) -> Result<(), Interruption> {
