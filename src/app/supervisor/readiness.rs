@@ -135,6 +135,14 @@ impl ProcessClaims {
         self.waits_for(ClaimRequest::Spare)
     }
 
+    /// Whether it is a spare because of `--spares`, and not because takeovers are paused.
+    pub(super) fn is_spare_by_setting(&self) -> bool {
+        let claims = self.all();
+        claims.waiting().iter().any(|waiter| {
+            waiter.request == ClaimRequest::Spare && self.is_own(waiter.node, &waiter.process)
+        })
+    }
+
     /// Whether it may get no READY, because no node reaches Discord.
     pub(super) fn lacks_discord(&self) -> bool {
         !self.is_ready() && withholds_ready(self.node.as_ref())

@@ -189,6 +189,26 @@ scenarios!(
         run.moves_at_the_first_try(at, 15);
     }
 
+    fn code_that_crashes_in_a_move_and_in_a_deploy_leaves_the_old_process(stage: &mut Stage) {
+        let (run, bot, at) = stage.hosts(3, "");
+        run.edit(0..3, |it| it.crashes_after = Some(seconds(2)));
+        // The deploy's process logs in during the trial of either successor, or after both.
+        let start = millis(2_000, 12_000);
+        run.edit([at], |it| it.start = start);
+        run.allow_repeats();
+        run.deploy();
+
+        run.suffer([Drained(at)]);
+
+        assert!(run.deployed(30).is_err());
+        run.within(30, "both successors fail", |run| {
+            others(at).iter().all(|it| run.states.newest.failure_of(run.id(*it)).is_some())
+        });
+        assert_eq!(run.only_process(10).id, bot.id);
+        assert_eq!((logged(FAILED_TRIAL), run.world.processes.lock().len()), (2, 4));
+        run.loses_nothing(5);
+    }
+
     fn with_stop_first_a_successor_has_no_trial(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "--deploy stop-first");
 

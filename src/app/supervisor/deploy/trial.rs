@@ -60,11 +60,21 @@ impl Supervision {
 }
 
 async fn load_beside(new: &mut StartedProcess) -> Outcome {
-    match reach(new, |claims| claims.is_ready() || claims.is_spare()).await {
-        Err(reason) => Outcome::Failed(reason),
-        Ok(()) if new.claims.is_spare() && !new.claims.is_ready() => Outcome::Interrupted,
-        Ok(()) => Outcome::Done,
+    for _ in 0..TRIALS_MAX {
+        if let Err(reason) = reach(new, |claims| claims.is_ready() || claims.is_spare()).await {
+            return Outcome::Failed(reason);
+        }
+        if new.claims.is_ready() {
+            return Outcome::Done;
+        }
+        if new.claims.is_spare_by_setting() {
+            return Outcome::Interrupted;
+        }
+        // Takeovers are paused, as after a successor on another node has failed. The old process must not make way for
+        // a new one that may have the same fault.
+        new.claims.allow_takeovers().await;
     }
+    Outcome::Failed(DeployError::Late)
 }
 
 pub(in crate::app::supervisor) async fn prove(new: &mut StartedProcess) -> Outcome {
