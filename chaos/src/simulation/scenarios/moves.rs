@@ -189,6 +189,22 @@ scenarios!(
         run.moves_at_the_first_try(at, 15);
     }
 
+    fn a_process_that_restarts_on_the_old_node_takes_over_from_a_hung_successor(stage: &mut Stage) {
+        let (run, bot, at) = stage.hosts(3, "");
+        run.edit([at], |it| it.start = seconds(1));
+        run.suffer([Drained(at)]);
+        let successor = run.successor_of(bot);
+        run.edit(others(at), |it| it.start = seconds(30));
+
+        bot.crash();
+        successor.hang();
+
+        run.within(1, "the crash", |_| !bot.is_alive());
+        let restarted = run.successor_of(successor);
+        assert_eq!(restarted.machine(), Some(at));
+        run.loses_nothing(5);
+    }
+
     fn code_that_crashes_in_a_move_and_in_a_deploy_leaves_the_old_process(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
         run.edit(0..3, |it| it.crashes_after = Some(seconds(2)));

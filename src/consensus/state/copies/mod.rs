@@ -207,9 +207,12 @@ impl State {
         })
     }
 
-    /// Whether this is a successor's claim, and only processes of the copy before it want to take over.
+    /// Whether a successor may keep this claim, because only processes of the copy before it want to take over.
+    ///
+    /// It may not while one of its bot shards has no connection. A library logs in one bot shard after the other, so a
+    /// process that waits for this one would never come to the other.
     #[must_use]
-    pub fn is_wanted_only_by_predecessor(&self, claim: &Claim) -> bool {
+    pub fn may_successor_keep(&self, claim: &Claim) -> bool {
         let bot_shard = claim.process.bot_shard;
         let newest_copy_at = |node| {
             let mut all = self.copies.placed.iter();
@@ -225,7 +228,17 @@ impl State {
             claims.request_of(waiter) == ClaimRequest::Takeover
                 && waiter.process.bot_shard.excludes(bot_shard)
         });
-        !own.is_stopping && takeovers.all(|waiter| is_predecessor_at(waiter.node))
+        let is_connected = |index| {
+            let claim = claims.of(BotShard { index, ..bot_shard });
+            claim.is_some_and(|claim| claim.status == ClaimStatus::Connected)
+        };
+        let are_all_connected = match own.bot_shard {
+            Some(_) => is_connected(bot_shard.index),
+            None => (0..bot_shard.total.get()).all(is_connected),
+        };
+        !own.is_stopping
+            && are_all_connected
+            && takeovers.all(|waiter| is_predecessor_at(waiter.node))
     }
 
     /// Whether the copy has its guilds, and gets the events. A successor reports that only after its trial.

@@ -60,8 +60,26 @@ fn a_successor_keeps_its_claim_from_its_predecessor_and_from_no_other_process() 
         hosts.identify(NodeId(other), BotShard::ONLY);
 
         let claim = hosts.0.claims().with_ticket(ticket).unwrap();
-        assert_eq!(hosts.0.is_wanted_only_by_predecessor(claim), keeps, "{holder} and {other}");
+        assert_eq!(hosts.0.may_successor_keep(claim), keeps, "{holder} and {other}");
     }
+}
+
+#[test]
+fn a_successor_keeps_no_claim_while_another_bot_shard_has_no_connection() {
+    let mut hosts = Hosts::new(0, false);
+    let [first, second] = [0, 1].map(|index| BotShard::new(index, 2).unwrap());
+    hosts.start_on(1);
+    hosts.start_on(2);
+    let successor = hosts.identify(NodeId(2), first);
+    let old = hosts.identify(NodeId(1), second);
+    hosts.identify(NodeId(1), first);
+    let keeps =
+        |state: &State| state.may_successor_keep(state.claims().with_ticket(successor).unwrap());
+    assert!(keeps(&hosts.0));
+
+    hosts.apply(Command::Claims(ClaimCommand::Change(old, ClaimChange::Broken)));
+
+    assert!(!keeps(&hosts.0));
 }
 
 #[test]

@@ -93,6 +93,10 @@ impl BotSession<'_, '_> {
         if is_ending { Err(Interruption::Disconnected(BotDisconnect::Done)) } else { Ok(()) }
     }
 
+    pub(super) fn is_hung(&self) -> bool {
+        self.progress.journal().unanswered_for(Instant::now()) >= HUNG_AFTER
+    }
+
     /// The sequence number of the last event that a hung process has begun. `None` if the process does not hang, or has no
     /// dispatch file. Also `None` while a displaced process could take over again, because the old code may well handle
     /// that event.
@@ -100,9 +104,7 @@ impl BotSession<'_, '_> {
         let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
         let mut displaced =
             claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
-        let hangs = self.progress.journal().unanswered_for(Instant::now()) >= HUNG_AFTER
-            && !displaced.any(|it| it.process.bot_shard.excludes(own));
-        if !hangs {
+        if !self.is_hung() || displaced.any(|it| it.process.bot_shard.excludes(own)) {
             return None;
         }
         self.connection.dispatched.as_ref()?.last_sequence()

@@ -402,11 +402,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
         }
         let demand = state.claims().demand(own);
         // A successor would fail its trial if it handed over to a new process of the old node, such as that of a deploy.
-        // So that process waits until the successor has passed, or has lost its connection.
-        if demand == Some(Demand::Takeover)
-            && own.status == ClaimStatus::Connected
-            && state.is_wanted_only_by_predecessor(own)
-        {
+        // So that process waits for as long as the successor works.
+        if demand == Some(Demand::Takeover) && !self.is_hung() && state.may_successor_keep(own) {
             return Ok(None);
         }
         Ok(demand)
@@ -468,6 +465,10 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.follow_held(now);
         if self.life.is_assisting() {
             return Ok(());
+        }
+        // A successor that has kept its claim gives it up once it hangs.
+        if self.is_hung() {
+            self.follow_claim()?;
         }
         self.follow_work(now);
         self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
