@@ -167,6 +167,19 @@ scenarios!(
         assert!(!old.is_alive() && new.is_alive());
     }
 
+    fn a_move_that_overtakes_a_deploy_gives_the_old_process_the_delay(stage: &mut Stage) {
+        let (run, old, at) = stage.hosts(3, DELAY);
+        run.edit(0..3, |code| code.start = seconds(1));
+        run.edit([at], |code| code.start = seconds(4));
+        let new = run.deploy();
+
+        run.suffer([Drained(at)]);
+
+        run.logs(20, WAITS);
+        assert!(!new.is_alive());
+        run.lives_for_the_delay(old);
+    }
+
     fn a_deploy_that_begins_in_the_trial_of_a_move_does_not_wait_for_its_delay(stage: &mut Stage) {
         let (run, old, at) = stage.hosts(3, DELAY);
         run.suffer([Drained(at)]);

@@ -232,11 +232,21 @@ pub(super) fn on_request(phase: Phase, request: Request) -> Option<Step> {
     match (phase, request) {
         // A frozen process handles no signal, so the waking comes first.
         (Waking | Stopping(StopSpan::ForGood) | Ended, _) => None,
-        (Running, Request::Moved) => Some(finish(Successor::Copy)),
+        (Running | Phase::FallingBack(Sequel::Failure), Request::Moved) => {
+            Some(finish(Successor::Copy))
+        }
+        // The old process has the commands, so it gets the delay of the move once the deploy's new process has ended.
+        (Loading(Trial::Beside), Request::Moved) => Some(discard(Sequel::Failure, true)),
         // The deploy's new process has commands too, so it gets the delay of the move once it runs alone.
         (Finishing(Successor::Process), Request::Moved) => Some(retire()),
         (Finishing(Successor::Copy), Request::Moved | Request::Deploy)
-        | (Phase::Retiring | Phase::Reviewing | Phase::Concluding, Request::Moved) => None,
+        | (
+            Phase::Discarding(Sequel::Failure)
+            | Phase::Retiring
+            | Phase::Reviewing
+            | Phase::Concluding,
+            Request::Moved,
+        ) => None,
         (_, Request::End | Request::Moved) | (Finishing(Successor::Copy), Request::Stop) => {
             Some(stop(StopSpan::ForGood))
         }

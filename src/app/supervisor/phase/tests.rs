@@ -81,14 +81,19 @@ fn each_phase_takes_only_its_own_requests() {
 }
 
 #[test]
-fn a_copy_that_has_moved_finishes_its_commands_only_if_it_just_runs() {
+fn a_copy_that_has_moved_finishes_its_commands_if_its_process_would_have_gone_on() {
     for phase in all_phases() {
         let next = |request| on_request(phase, request).map(|(next, _)| next);
 
         let expected = match phase {
-            Running => Some(Finishing(Successor::Copy)),
+            Running | FallingBack(Sequel::Failure) => Some(Finishing(Successor::Copy)),
+            Loading(Trial::Beside) => Some(Discarding(Sequel::Failure)),
             Finishing(Successor::Process) => Some(Retiring),
-            Finishing(Successor::Copy) | Retiring | Reviewing | Concluding => None,
+            Finishing(Successor::Copy)
+            | Discarding(Sequel::Failure)
+            | Retiring
+            | Reviewing
+            | Concluding => None,
             _ => next(Request::End),
         };
         assert_eq!(next(Request::Moved), expected, "{phase:?}");
