@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
 /// `Command::RaiseFormat`. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
 /// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot, its output, and held
-/// commands. Format 12 adds the bot's releases, and its stop, and format 13 its data files.
+/// commands. Format 12 adds the bot's releases, and its stop, format 13 its data files, and format 14 its homes.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Format(pub u8);
@@ -20,7 +20,7 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self(13);
+    pub const MAX: Self = Self(14);
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.
@@ -79,6 +79,9 @@ impl Format {
     /// The first format in which an owner gives members as they were before an event.
     #[doc(hidden)]
     pub const OLD_LISTS: Self = Self(13);
+    /// The first format in which each copy of the bot has a home.
+    #[doc(hidden)]
+    pub const HOMES: Self = Self(14);
 
     /// The first format in which the shards are replaced after close code 4010.
     #[doc(hidden)]

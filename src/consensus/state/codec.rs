@@ -142,7 +142,7 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
         end
     };
     let has = match version {
-        13 => END.len(),
+        13 | 14 => END.len(),
         12 => 48,
         11 => 43,
         10 => 42,
