@@ -18,9 +18,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v7
-        with:
-          # .ci/interface reads the list of the last release.
-          fetch-depth: 0
       - uses: actions/cache@v5
         with:
           path: |
