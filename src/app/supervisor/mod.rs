@@ -59,7 +59,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
-use apolo_base::config::{Config, DeployOrder, Origin};
+use apolo_base::config::{Config, DeployOrder};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
 use apolo_consensus::state::copies::{HostCode, HostData, HostFindings};
@@ -149,12 +149,12 @@ impl BotRules {
             order: config.deploy,
             hangs,
             trial,
-            moves: config.bot_moves,
+            moves: Some(config.bot_moves),
             is_in_pod: false,
             restarts_after_success: config.always_restarts == Some(true),
             memory: config.bot_memory,
             release: config.bot_release.clone(),
-            stop_signal: chosen_stop_signal(config),
+            stop_signal: config.stop_signal,
             stop_delay: config.stop_delay,
         }
     }
@@ -164,11 +164,6 @@ impl BotRules {
     pub(crate) fn in_pod(self, is_in_pod: bool) -> Self {
         Self { is_in_pod, ..self }
     }
-}
-
-/// Without the setting, the bot gets the signal that has told apolo to end, as it would alone.
-fn chosen_stop_signal(config: &Config) -> Option<Signal> {
-    (config.origin("stop-signal") != Origin::Default).then_some(config.stop_signal)
 }
 
 impl Supervisor {
@@ -215,7 +210,7 @@ impl Supervisor {
     /// Follows `--stop-signal` without a node.
     #[cfg(feature = "simulator")]
     pub(crate) fn with_stop_signal(mut self, config: &Config) -> Self {
-        self.rules.stop_signal = chosen_stop_signal(config);
+        self.rules.stop_signal = config.stop_signal;
         self
     }
 

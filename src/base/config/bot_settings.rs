@@ -6,9 +6,9 @@ pub(super) const DEPLOY: Setting = Setting {
     key: "deploy",
     env: &["APOLO_DEPLOY"],
     placeholder: "ORDER",
-    help: "start-first, or stop-first for a bot's command that can't run twice; auto stops first only if the bot holds a port, or a data file in memory",
-    expected: "auto, start-first or stop-first",
-    default: Some("auto"),
+    help: "stop-first ends the bot's old process before the new one starts; start-first lets both run side by side for some seconds",
+    expected: "stop-first or start-first",
+    default: Some("stop-first"),
     scope: Scope::Node,
     set: |config, text| DeployOrder::parse(text).map(|order| config.deploy = order),
     show: |config| Some(config.deploy.as_str().to_owned()),
@@ -18,16 +18,16 @@ pub(super) const MOVES: Setting = Setting {
     key: "bot-moves",
     env: &["APOLO_BOT_MOVES"],
     placeholder: "WHEN",
-    help: "never lets a bot's command wait for its machine; always lets it move without its files [default: it stays once its data files were seen]",
+    help: "never keeps a bot's command on its machine; always lets it move to another one, without its files",
     expected: "never or always",
-    default: None,
+    default: Some("never"),
     scope: Scope::Node,
     set: |config, text| {
         let moves = ["never", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
         let moves = moves.ok_or_else(|| Invalid::new("is not a rule for moving the bot"));
-        moves.map(|nth| config.bot_moves = Some(nth == 1))
+        moves.map(|nth| config.bot_moves = nth == 1)
     },
-    show: |config| config.bot_moves.map(|it| if it { "always" } else { "never" }.to_owned()),
+    show: |config| Some(if config.bot_moves { "always" } else { "never" }.to_owned()),
 };
 
 pub(super) const RELEASE: Setting = Setting {
@@ -49,7 +49,7 @@ pub(super) const RESTART: Setting = Setting {
     key: "restart",
     env: &["APOLO_RESTART"],
     placeholder: "WHEN",
-    help: "always also restarts a bot's command that exits with status 0 [default: on-failure, but join always restarts it]",
+    help: "Whether a bot's command that exits with status 0 is restarted; join always restarts it [default: once the command has passed a trial]",
     expected: "on-failure or always",
     default: None,
     scope: Scope::Node,
@@ -67,25 +67,37 @@ pub(super) const STOP_SIGNAL: Setting = Setting {
     key: "stop-signal",
     env: &["APOLO_STOP_SIGNAL"],
     placeholder: "SIGNAL",
-    help: "The signal that asks a bot's command to end; pm2 sends SIGINT",
+    help: "The signal that asks a bot's command to end [default: SIGINT or SIGTERM, whichever the bot handles]",
     expected: "SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 or SIGUSR2",
-    default: Some("SIGTERM"),
+    default: None,
     scope: Scope::Node,
-    set: |config, text| stop_signal::parse(text).map(|signal| config.stop_signal = signal),
-    show: |config| stop_signal::shown(config.stop_signal),
+    set: |config, text| stop_signal::parse(text).map(|signal| config.stop_signal = Some(signal)),
+    show: |config| config.stop_signal.and_then(stop_signal::shown),
+};
+
+pub(super) const STOP_TIMEOUT: Setting = Setting {
+    key: "stop-timeout",
+    env: &["APOLO_STOP_TIMEOUT"],
+    placeholder: "TIME",
+    help: "How long a bot's command may take to end after its signal, before it is killed",
+    expected: "a time such as 30s, from 1s to 10min",
+    default: Some("10s"),
+    scope: Scope::Node,
+    set: |config, text| value::span(text, 1_000..=600_000).map(|span| config.stop_timeout = span),
+    show: |config| Some(value::shown_span(config.stop_timeout)),
 };
 
 pub(super) const STOP_DELAY: Setting = Setting {
     key: "stop-delay",
     env: &["APOLO_STOP_DELAY"],
     placeholder: "TIME",
-    help: "How long after the takeover a replaced process of the bot gets its signal, so that slow commands can finish [default: 5s in a deploy, 7s in a move]",
-    expected: "none, or a time such as 60s, from 5s to 5min",
+    help: "How long after its last event a replaced process of the bot gets its signal, so that its commands can finish [default: 1s, or 5s with held commands; under start-first at least 5s, and 7s in a move]",
+    expected: "none for the default, or a time such as 60s, up to 5min",
     default: None,
     scope: Scope::Node,
     set: |config, text| {
-        // The delay includes the successor's trial. An owner forgets the changes for a replaced process after five minutes.
-        let span = |text: &str| value::span(text, 5_000..=300_000);
+        // An owner forgets the changes for a replaced process after five minutes.
+        let span = |text: &str| value::span(text, 0..=300_000);
         value::or_none(text, span).map(|delay| config.stop_delay = delay)
     },
     show: |config| config.stop_delay.map(value::shown_span),

@@ -6,25 +6,22 @@ use super::Invalid;
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[doc(hidden)]
 pub enum DeployOrder {
-    /// As `StartFirst`, but again as `StopFirst` if the new process needs a port of the old one.
-    #[default]
-    Auto,
     /// The old process ends once the new one works.
     StartFirst,
     /// The new process starts once the old one has ended.
+    #[default]
     StopFirst,
 }
 
 impl DeployOrder {
     pub(super) fn parse(text: &str) -> Result<Self, Invalid> {
-        let mut all = [Self::Auto, Self::StartFirst, Self::StopFirst].into_iter();
+        let mut all = [Self::StartFirst, Self::StopFirst].into_iter();
         all.find(|order| text.eq_ignore_ascii_case(order.as_str()))
             .ok_or_else(|| Invalid::new("is not an order of deploying"))
     }
 
     pub(super) const fn as_str(self) -> &'static str {
         match self {
-            Self::Auto => "auto",
             Self::StartFirst => "start-first",
             Self::StopFirst => "stop-first",
         }

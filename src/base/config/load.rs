@@ -6,8 +6,8 @@ use crate::data_dir;
 use crate::model::text;
 
 use super::{
-    Config, ConfigError, ConfigErrors, DeployOrder, Environment, Invalid, NOTIFY_URL_VARIABLE,
-    NotifyUrl, Origin, SETTINGS, Setting, Sources,
+    Config, ConfigError, ConfigErrors, Environment, Invalid, NOTIFY_URL_VARIABLE, NotifyUrl,
+    Origin, SETTINGS, Setting, Sources,
     error::closest,
     file::{self, Texts},
     secret, value,
@@ -206,12 +206,6 @@ fn warnings(config: &Config, environment: &Environment) -> Vec<String> {
             config.discord_api,
             config.origin("discord-api")
         ));
-    }
-    if config.stop_delay.is_some() && config.deploy == DeployOrder::StopFirst {
-        warnings.push(
-            "stop-delay has no effect with `--deploy stop-first`, because the bot would be away meanwhile"
-                .to_owned(),
-        );
     }
     warnings.extend(misspelt(environment));
     warnings

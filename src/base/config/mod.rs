@@ -90,18 +90,21 @@ pub struct Config {
     /// Whether a bot that exits with status 0 is started again.
     #[doc(hidden)]
     pub always_restarts: Option<bool>,
-    /// The signal that asks the bot to end.
+    /// The signal that asks the bot to end. Unset, it is one that the bot handles.
     #[doc(hidden)]
-    pub stop_signal: Signal,
-    /// How long after the takeover a replaced process of the bot gets that signal.
+    pub stop_signal: Option<Signal>,
+    /// How long the bot may then take to end.
+    #[doc(hidden)]
+    pub stop_timeout: Duration,
+    /// How long after its last event a replaced process of the bot gets that signal.
     #[doc(hidden)]
     pub stop_delay: Option<Duration>,
     /// The memory in bytes above which a copy of the bot is renewed.
     #[doc(hidden)]
     pub bot_memory: Option<u64>,
-    /// Whether the bot may move to another machine. Unset, it may, and a change of its data files causes a warning.
+    /// Whether the bot may move to another machine.
     #[doc(hidden)]
-    pub bot_moves: Option<bool>,
+    pub bot_moves: bool,
     /// A port of this node, and the bot's port to which it leads.
     #[doc(hidden)]
     pub web_forward: Option<(u16, u16)>,
@@ -290,15 +293,16 @@ impl Default for Config {
             discord_addr: None,
             gateway_addr: None,
             spares: false,
-            repeats: true,
+            repeats: false,
             names_last_event: false,
-            deploy: DeployOrder::Auto,
+            deploy: DeployOrder::StopFirst,
             bot_release: None,
             always_restarts: None,
-            stop_signal: Signal::TERM,
+            stop_signal: None,
+            stop_timeout: Duration::ZERO,
             stop_delay: None,
             bot_memory: None,
-            bot_moves: None,
+            bot_moves: false,
             web_forward: None,
             hang_timeout: None,
             hold_commands: None,

@@ -24,7 +24,7 @@ fn unset_settings_have_the_documented_defaults() {
     let Loaded { config, warnings } = load(&Sources::default()).unwrap();
 
     assert_eq!(config.data_dir, PathBuf::from("./apolo-data"));
-    assert_eq!(config.http_addr.to_string(), "0.0.0.0:3000");
+    assert_eq!(config.http_addr.to_string(), "127.0.0.1:3000");
     assert_eq!(config.quic_addr.to_string(), "0.0.0.0:7400");
     assert_eq!(config.discord_api.as_str(), "https://discord.com/api/v10");
     assert_eq!(config.intents, Intents::UNPRIVILEGED);

@@ -153,7 +153,7 @@ impl Supervision {
     }
 
     pub(super) fn avoids_conflicts(&self) -> bool {
-        self.supervisor.rules.order == DeployOrder::Auto
+        false
     }
 
     /// Tells the deploy's caller something, if it listens.
