@@ -253,25 +253,6 @@ async fn dev_fails_if_its_bot_never_connects() {
 }
 
 #[tokio::test]
-async fn dev_names_the_bots_databases_and_files_before_it_starts_but_no_value() {
-    let folder = TempDir::new().unwrap();
-    fs::write(folder.path().join(".env"), "\u{feff}STORE = \"postgres://bot:s3cret@db\"\r\n")
-        .unwrap();
-    fs::write(folder.path().join("reminders.json"), "[]").unwrap();
-    let (words, variables) = (["--", "sh", "-c", "echo started"], [("REDIS_HOST", "s3cret")]);
-
-    let mut dev = Launched::node(folder.path(), "dev", &words, &variables);
-
-    dev.status().await;
-    let said = dev.said();
-    let (before, _) = said.split_once("started\n").unwrap();
-    assert!(before.contains("databases: REDIS_HOST in the environment, STORE in .env\n"));
-    assert!(before.contains("test data") && before.contains("files: reminders.json\n"));
-    assert!(before.contains("may delete the data of its real guilds"));
-    assert!(!said.contains("s3cret") && !said.contains("Ctrl-C"));
-}
-
-#[tokio::test]
 async fn dev_prints_ids_that_the_bot_finds_and_says_how_the_bot_has_ended() {
     let Some(_) = bot() else { return };
     let library = crate::libraries::bot::place("node_modules/discord.js");

@@ -8,7 +8,6 @@ mod copies;
 mod dashboard;
 mod data;
 mod dev;
-mod dev_prompt;
 mod docs;
 mod examples;
 mod figures;

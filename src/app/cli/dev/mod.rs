@@ -2,7 +2,6 @@
 //! processes.
 
 mod bot;
-mod caution;
 mod cluster;
 mod gateway;
 mod live;
@@ -95,9 +94,6 @@ pub(super) struct Arguments {
     /// Stop after this time and print a summary; several nodes count from when all shards are connected
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
-    /// Start the bot without waiting for Enter, although it may change or delete its data
-    #[arg(long, short)]
-    yes: bool,
     #[command(flatten)]
     flags: NodeFlags,
     /// A Node.js or Python bot to run unchanged, after --
@@ -128,8 +124,8 @@ impl Arguments {
         BypassGuard::around(command, &self.token()).map(Some)
     }
 
-    /// Checks the settings, and warns of the bot's data. Lets commands wait for the bot, unless a setting says otherwise.
-    async fn prepare(&mut self) -> Result<(), CommandFailure> {
+    /// Checks the settings. Lets commands wait for the bot, unless a setting says otherwise.
+    fn prepare(&mut self) -> Result<(), CommandFailure> {
         check_guilds(self)?;
         check_flags(&self.flags, self.nodes)?;
         let config = load(&self.flags.clone().sources(Environment::of_process())?)?.config;
@@ -137,9 +133,6 @@ impl Arguments {
         config.check_holding(!self.command.is_empty())?;
         if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
             self.flags = self.flags.clone().or("hold-commands", "2min");
-        }
-        if !self.command.is_empty() {
-            caution::warn_of_real_data(&config, self.yes).await?;
         }
         Ok(())
     }
@@ -222,7 +215,7 @@ struct DevRun {
 pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> {
     let total =
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
-    Box::pin(arguments.prepare()).await?;
+    arguments.prepare()?;
     let simulator = start_simulator(&arguments, total).await?;
     let mut panel = Panel::open(&simulator, &arguments);
     if arguments.nodes > 1 {

@@ -33,9 +33,7 @@ mod workplace;
 
 pub(super) use inspect::Inspector;
 #[cfg(feature = "simulator")]
-pub(super) use inspect::real_data::real_data;
-#[cfg(feature = "simulator")]
-pub(super) use supervise::{beside, is_in_background};
+pub(super) use supervise::beside;
 pub(super) use supervise::{catch_bot_signals, caught, flush_bot_output};
 pub(super) use workplace::{bot_folder, settle_folders};
 

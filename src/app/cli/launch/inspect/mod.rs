@@ -8,7 +8,7 @@
 //! ```
 //!
 //! These are guesses, so they only warn. `names.rs` says which files are code, and which are data. `written.rs` says
-//! which of them the bot writes. `real_data.rs` is for the warning of `apolo dev`.
+//! which of them the bot writes.
 //!
 //! Data files go to the node's list (`supervisor/data`), as do the databases that `databases.rs` sees change.
 
@@ -16,8 +16,6 @@ mod databases;
 mod folder;
 mod installed;
 mod names;
-#[cfg(feature = "simulator")]
-pub(super) mod real_data;
 #[cfg(test)]
 mod tests;
 mod written;

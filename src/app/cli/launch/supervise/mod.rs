@@ -15,8 +15,6 @@ mod tree;
 pub(in crate::app::cli) use output::flush_bot_output;
 pub(super) use reports::RunningReports;
 pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
-#[cfg(feature = "simulator")]
-pub(in crate::app::cli) use terminal::is_in_background;
 
 use std::{ffi::OsStr, fs, io, net::SocketAddr, path::PathBuf};
 
