@@ -27,8 +27,11 @@ pub const BOT_WAS_READY: &str = "bot-was-ready";
 /// Says whether the bot's last ready process on the node has had an error of its code at its start.
 pub const BOT_CODE_ERRORS: &str = "bot-code-errors.json";
 
-/// Lists the files in which the bot keeps its data on this machine.
-pub const BOT_DATA: &str = "bot-data.json";
+/// Says how long the bot's last good start on the node has taken.
+pub const BOT_GOOD_STARTS: &str = "bot-good-starts.json";
+
+/// Version 0.7.0 has left this file.
+const BOT_DATA: &str = "bot-data.json";
 
 /// Has the id of the last git commit of the bot that has passed a trial on the node.
 pub const PASSED_COMMIT: &str = "passed-commit";
@@ -147,6 +150,7 @@ pub fn is_ours(name: &str) -> bool {
             LEFT,
             LEAVING,
             BOT_DATA,
+            BOT_GOOD_STARTS,
             KNOWN_MEMBERS,
             FORMER_GUILDS,
         ]
@@ -158,6 +162,7 @@ pub fn is_ours(name: &str) -> bool {
             BOT_WAS_READY,
             BOT_CODE_ERRORS,
             BOT_DATA,
+            BOT_GOOD_STARTS,
             KNOWN_MEMBERS,
             FORMER_GUILDS,
             PASSED_COMMIT,

@@ -213,7 +213,7 @@ impl Machine {
 
     /// Asks its node for a deploy. A refusal is no failure.
     pub(crate) fn deploy(&self) {
-        self.change(ChangeRequest::Deploy);
+        self.change(ChangeRequest::Deploy(apolo::api::DeployOptions::default()));
     }
 
     pub(crate) fn change(&self, change: ChangeRequest) {
@@ -323,8 +323,7 @@ async fn run_node(
     host: Arc<SimulatedHost>,
     (stop, ended): (CancellationToken, CancellationToken),
 ) -> Result<(), NodeError> {
-    let rules =
-        BotRules::of(&config, matches!(world.plan.bot, BotKind::Supervised(CopyPlacement::Here)));
+    let rules = BotRules::of(&config);
     let options = load::node_options(world, machine, config);
     let (node, probe) = node::simulated::start(options, host).await?;
     let started = StartedNode { probe: Arc::new(probe), registry: node.registry(), ended };

@@ -18,7 +18,7 @@ use url::{Url, form_urlencoded::byte_serialize};
 
 use apolo_base::config::{ClientFlags, Config};
 use apolo_base::model::Token;
-use apolo_ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
+use apolo_ports::api::{ChangeResult, DeployOptions, LogsView, StatusView, Unhalted};
 use apolo_ports::http::{FORGOTTEN, NO_SUCH_PATH, SOCKET_FILE, SocketPath};
 use apolo_ports::timeline::TimelineEntry;
 
@@ -174,14 +174,15 @@ impl ApiClient {
         self.post(parts, &()).await
     }
 
-    /// Begins a deploy of the whole bot, or of one bot shard. A node of version 0.6.0 ignores `is_urgent`.
+    /// Begins a deploy of the whole bot, or of one bot shard.
     pub(super) async fn deploy<T: DeserializeOwned>(
         &self,
         bot_shard: Option<u32>,
-        is_urgent: bool,
+        options: DeployOptions,
     ) -> Result<T, CommandFailure> {
         let only = bot_shard.map(|index| format!("/{index}")).unwrap_or_default();
-        let query = if is_urgent { "?urgent=true" } else { "" };
+        let timeout = options.timeout_ms.map(|ms| format!("&timeoutMs={ms}")).unwrap_or_default();
+        let query = format!("?urgent={}{timeout}", options.is_urgent);
         self.ask(Method::POST, &format!("deploy{only}{query}"), None).await
     }
 

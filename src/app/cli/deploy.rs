@@ -8,8 +8,8 @@ use super::{
     CommandFailure, client::ApiClient, configure::warn, dev_runs::FlagsOrDev, output::say, replace,
     stop::AwaitedMachine,
 };
-use apolo_base::model::escaped;
-use apolo_ports::api::{ChangeResult, CopiesView, CopyRow, StatusView, TroubleKind};
+use apolo_base::model::{escaped, whole_millis};
+use apolo_ports::api::{ChangeResult, CopiesView, CopyRow, DeployOptions, StatusView, TroubleKind};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -25,6 +25,9 @@ pub(super) struct Arguments {
     /// Replace only the process of this bot shard
     #[arg(long, value_name = "SHARD")]
     bot_shard: Option<u32>,
+    /// How long a new process may take to log in, such as 10min for a migration [default: under stop-first, three times its last good start, and at least 45s]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     flags: FlagsOrDev,
 }
@@ -36,7 +39,10 @@ pub(super) const ASK_EVERY: Duration = Duration::from_millis(250);
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// How long one step may take. A node gives a new process 15 minutes, and `--stop-delay` adds up to five.
-pub(super) const STEP_WITHIN: Duration = Duration::from_mins(21);
+const STEP_WITHIN: Duration = Duration::from_mins(21);
+
+/// The longest `--timeout`.
+const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 
 /// A failure is reported no sooner. The hosts look at their folders when a deploy begins, and tell each other once a second.
 pub(super) const CAUSE_WITHIN: Duration = Duration::from_secs(3);
@@ -82,19 +88,35 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
             Ok(())
         }
     };
+    let options =
+        DeployOptions { is_urgent: false, timeout_ms: arguments.timeout.map(whole_millis) };
     match arguments.bot_shard {
-        Some(bot_shard) => replace::run(&client, bot_shard, show).await,
-        None => follow(&client, false, show).await,
+        Some(bot_shard) => replace::run(&client, bot_shard, options, show).await,
+        None => follow(&client, options, show).await,
     }
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if (Duration::from_secs(1)..=TIMEOUT_MAX).contains(&timeout) {
+        Ok(timeout)
+    } else {
+        Err("expected a time from 1s to 1day".to_owned())
+    }
+}
+
+/// How long one step of a deploy with these options may take.
+pub(super) fn step_within(options: DeployOptions) -> Duration {
+    STEP_WITHIN + Duration::from_millis(options.timeout_ms.unwrap_or_default())
 }
 
 /// Begins a deploy, and waits for its end.
 pub(super) async fn follow(
     client: &ApiClient,
-    is_urgent: bool,
+    options: DeployOptions,
     show: impl AsyncFn(DeployUpdate) -> Result<(), CommandFailure>,
 ) -> Result<(), CommandFailure> {
-    let begun: ChangeResult = client.deploy(None, is_urgent).await?;
+    let begun: ChangeResult = client.deploy(None, options).await?;
     show(DeployUpdate::Line(begun.done)).await?;
     let began = Instant::now();
     let mut heard = began;
@@ -104,7 +126,7 @@ pub(super) async fn follow(
     let mut shown_notes = BTreeSet::new();
     let mut absence = AwaitedMachine::default();
     let mut has_shown_outage = false;
-    while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
+    while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < step_within(options) {
         let view = client.view().await.ok().filter(|view| view.lease);
         if awaits_discord(view.as_ref(), &mut has_shown_outage, &show).await? {
             advanced = Instant::now();

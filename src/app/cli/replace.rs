@@ -8,12 +8,12 @@ use super::{
     CommandFailure,
     client::ApiClient,
     deploy::{
-        ASK_EVERY, CAUSE_WITHIN, DeployUpdate, SILENCE_MAX, STEP_WITHIN, SUPERSEDED,
-        awaits_discord, failed, last_lines, new_notes, no_progress,
+        ASK_EVERY, CAUSE_WITHIN, DeployUpdate, SILENCE_MAX, SUPERSEDED, awaits_discord, failed,
+        last_lines, new_notes, no_progress, step_within,
     },
 };
 use apolo_base::model::escaped;
-use apolo_ports::api::{CopiesView, CopyRow, ReplacementView};
+use apolo_ports::api::{CopiesView, CopyRow, DeployOptions, ReplacementView};
 
 /// How a replacement has ended, unless it has failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -26,10 +26,11 @@ pub(super) enum ReplacementEnd {
 pub(super) async fn run(
     client: &ApiClient,
     bot_shard: u32,
+    options: DeployOptions,
     show: impl AsyncFn(DeployUpdate) -> Result<(), CommandFailure>,
 ) -> Result<(), CommandFailure> {
-    let begun = begin(client, bot_shard, false).await?;
-    if follow(client, &begun, &show).await? == ReplacementEnd::Moved {
+    let begun = begin(client, bot_shard, options).await?;
+    if follow(client, &begun, options, &show).await? == ReplacementEnd::Moved {
         let why = format!("the deploy has stopped: {} has moved or restarted", name(&begun));
         return Err(CommandFailure::failed(why)
             .help("It runs the code that it has found on its machine. Deploy again to try that."));
@@ -44,15 +45,16 @@ pub(super) async fn run(
 pub(super) async fn begin(
     client: &ApiClient,
     bot_shard: u32,
-    is_urgent: bool,
+    options: DeployOptions,
 ) -> Result<ReplacementView, CommandFailure> {
-    client.deploy(Some(bot_shard), is_urgent).await
+    client.deploy(Some(bot_shard), options).await
 }
 
 /// Waits for the end of a replacement that has just begun.
 pub(super) async fn follow(
     client: &ApiClient,
     begun: &ReplacementView,
+    options: DeployOptions,
     show: &impl AsyncFn(DeployUpdate) -> Result<(), CommandFailure>,
 ) -> Result<ReplacementEnd, CommandFailure> {
     show(DeployUpdate::Line(format!("replacing {}", escaped(&name(begun))))).await?;
@@ -62,7 +64,7 @@ pub(super) async fn follow(
     let mut shown_notes = BTreeSet::new();
     let mut advanced = began;
     let mut has_shown_outage = false;
-    while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
+    while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < step_within(options) {
         sleep(ASK_EVERY).await;
         let view = client.view().await.ok();
         if awaits_discord(view.as_ref(), &mut has_shown_outage, show).await? {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
 use crate::app::supervisor::{BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor};
-use apolo_base::config::{Config, Environment, NodeFlags, Origin, WrongMention};
+use apolo_base::config::{Config, NodeFlags, Origin, WrongMention};
 use apolo_base::log::info;
 use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal};
 use apolo_base::telemetry;
@@ -41,9 +41,6 @@ pub(super) struct BotArguments {
     /// Whether the cluster decides where the bot runs.
     #[arg(skip)]
     pub(super) is_placed: bool,
-    /// Whether a person may stop the bot in a debugger.
-    #[arg(skip)]
-    pub(super) may_be_debugged: bool,
 }
 
 const FIRST_EXAMPLES: &str = "\
@@ -72,11 +69,7 @@ every session. A bot is restarted after a crash, and by `apolo deploy` or SIGHUP
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut config = configure(arguments.flags)?;
     warn_of_misplaced_settings(&config);
-    let bot = BotArguments {
-        is_placed: arguments.bot.bot_shards.is_some(),
-        may_be_debugged: true,
-        ..arguments.bot
-    };
+    let bot = BotArguments { is_placed: arguments.bot.bot_shards.is_some(), ..arguments.bot };
     config.check_holding(!bot.command.is_empty())?;
     if !bot.command.is_empty() {
         config.adapt_to_bot(Path::new(".env"))?;
@@ -100,8 +93,7 @@ pub(super) async fn node(
         settle_folders(&mut config.data_dir);
     }
     let greets = greeting::shorten_log(&mut config);
-    let is_in_pod = Environment::of_process().raw("KUBERNETES_SERVICE_HOST").is_some();
-    let rules = BotRules::of(&config, bot.may_be_debugged).in_pod(is_in_pod);
+    let rules = BotRules::of(&config);
     let inspector = Inspector::new(&config);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
@@ -200,9 +192,8 @@ async fn with_bot(
         }
     };
     let reports = command.processes.clone();
-    let databases = command.databases.clone();
     let supervisor = Supervisor::new(command).at(&node, rules).with_signals(signals);
-    let inspect = inspector.run(CopyHost::of(&node), supervisor.clone(), reports, databases);
+    let inspect = inspector.run(CopyHost::of(&node), supervisor.clone(), reports);
     let forward = WebForward::serve(web, &node);
     let inspect = async {
         tokio::select! {

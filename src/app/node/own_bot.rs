@@ -2,7 +2,7 @@
 
 use std::{
     fs, io::Write as _, net::SocketAddr, os::unix::fs::OpenOptionsExt as _, path::PathBuf,
-    sync::Arc,
+    sync::Arc, time::Duration,
 };
 
 use tokio::sync::watch;
@@ -102,6 +102,11 @@ impl OwnBotLink {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// The timeout that the last `apolo start` has asked for.
+    pub(crate) fn timeout_of_start(&self) -> Option<Duration> {
+        self.signs.deploys().timeout_of_start(self.states.borrow().bot_stop().switches)
     }
 
     /// Whether no other node could take over this node's copies.

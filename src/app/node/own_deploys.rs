@@ -15,6 +15,7 @@ use super::deploy_crashes::{CrashWatch, RepeatedCrashes};
 use apolo_base::model::{BotShard, Unpoisoned as _};
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{CopyId, DeployNote};
+use apolo_ports::api::DeployOptions;
 
 /// For how long a copy still counts as being replaced. This outlasts the pause before `apolo ship` replaces the next one,
 /// and a round of the nodes' health.
@@ -27,8 +28,10 @@ pub(crate) struct OwnDeploys(Arc<Mutex<KnownDeploys>>);
 #[derive(Debug, Default)]
 struct KnownDeploys {
     copies: BTreeMap<CopyId, SupervisedCopy>,
-    /// The number of the last deploy of the whole bot that was urgent.
-    urgent: Option<u32>,
+    /// The number of the last deploy of the whole bot that had options, and these.
+    options: (u32, DeployOptions),
+    /// The number of the switch of the last `apolo start` that had a timeout, and that.
+    start_timeout: Option<(u32, Duration)>,
     /// The last copies that were asked to make way.
     in_the_way: watch::Sender<Vec<CopyId>>,
     crashes: CrashWatch,
@@ -46,13 +49,18 @@ struct SupervisedCopy {
 pub(super) enum CopyRequest {
     Replace {
         copy: CopyId,
-        is_urgent: bool,
+        #[serde(flatten)]
+        options: DeployOptions,
     },
     Show(CopyId),
     /// The deploy of the whole bot with this number is about to begin, and is urgent.
     Hurry(u32),
     /// A copy that has moved must end its `--stop-delay`, because its successor is to be replaced.
     MakeWay(CopyId),
+    /// The deploy of the whole bot with this number is about to begin, and has a timeout in milliseconds.
+    AllowDeploy(u32, u64),
+    /// The same for the switch of `apolo start` with this number.
+    AllowStart(u32, u64),
 }
 
 /// The last replacement of one copy's process.
@@ -61,7 +69,8 @@ pub(super) enum CopyRequest {
 pub(crate) struct Replacement {
     /// 0 if there was none.
     pub(crate) number: u32,
-    pub(crate) is_urgent: bool,
+    #[serde(skip)]
+    pub(crate) options: DeployOptions,
     pub(crate) is_over: bool,
     pub(crate) failure: Option<String>,
     pub(crate) failed_pid: Option<u32>,
@@ -87,9 +96,16 @@ impl OwnDeploys {
         (replacement, requests)
     }
 
-    /// Whether the deploy of the whole bot with this number is urgent.
-    pub(crate) fn is_urgent(&self, number: u32) -> bool {
-        self.known().urgent == Some(number)
+    /// What the caller of the deploy of the whole bot with this number has asked for.
+    pub(crate) fn options_of(&self, number: u32) -> DeployOptions {
+        let (known, options) = self.known().options;
+        if known == number { options } else { DeployOptions::default() }
+    }
+
+    /// The timeout of the `apolo start` with this switch.
+    pub(super) fn timeout_of_start(&self, switch: u32) -> Option<Duration> {
+        let (known, timeout) = self.known().start_timeout?;
+        (known == switch).then_some(timeout)
     }
 
     /// Fails if that deploy has to stop.
@@ -113,10 +129,10 @@ impl OwnDeploys {
     pub(super) fn answer(&self, request: CopyRequest) -> Option<Replacement> {
         let mut known = self.known();
         match request {
-            CopyRequest::Replace { copy, is_urgent } => {
+            CopyRequest::Replace { copy, options } => {
                 let replacement = &known.copies.get(&copy)?.replacement;
                 let number = replacement.borrow().number + 1;
-                let begun = Replacement { number, is_urgent, ..Replacement::default() };
+                let begun = Replacement { number, options, ..Replacement::default() };
                 replacement.send_replace(begun.clone());
                 Some(begun)
             }
@@ -126,7 +142,15 @@ impl OwnDeploys {
                 None
             }
             CopyRequest::Hurry(number) => {
-                known.urgent = Some(number);
+                known.options_of(number).is_urgent = true;
+                None
+            }
+            CopyRequest::AllowDeploy(number, timeout_ms) => {
+                known.options_of(number).timeout_ms = Some(timeout_ms);
+                None
+            }
+            CopyRequest::AllowStart(switch, timeout_ms) => {
+                known.start_timeout = Some((switch, Duration::from_millis(timeout_ms)));
                 None
             }
         }
@@ -173,5 +197,14 @@ impl OwnDeploys {
         let mut known = self.0.lock().unpoisoned();
         known.copies.retain(|_, copy| !copy.replacement.is_closed());
         known
+    }
+}
+
+impl KnownDeploys {
+    fn options_of(&mut self, number: u32) -> &mut DeployOptions {
+        if self.options.0 != number {
+            self.options = (number, DeployOptions::default());
+        }
+        &mut self.options.1
     }
 }

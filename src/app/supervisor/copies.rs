@@ -74,7 +74,6 @@ impl CopyRunner {
         // The runner holds the store open, so it must be dropped before the node ends.
         let bot = async move {
             let _ended = (last_call.wanted.drop_guard_ref(), holding);
-            runner.supervisor.restore_data_list(&runner.host);
             let describe = runner.host.describe(runner.supervisor.findings.subscribe());
             let is_host = matches!(placement, CopyPlacement::Cluster(_)) || runner.host.is_alone();
             let running = async {
@@ -84,16 +83,12 @@ impl CopyRunner {
                 }
                 Ok(())
             };
-            let end = tokio::select! {
+            tokio::select! {
                 end = Box::pin(running) => end,
-                never = Box::pin(runner.supervisor.keep_data_list(&runner.host)) => never,
-                never = runner.host.describe_data(runner.supervisor.host_data.subscribe()), if is_host => never,
                 never = describe, if is_host => never,
                 never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => never,
                 never = inspect, if is_host => never,
-            };
-            runner.supervisor.close_data_list().await;
-            end
+            }
         };
         let node = async {
             let _ended = last_call.begun.drop_guard_ref();
@@ -113,7 +108,6 @@ impl CopyRunner {
         let ending = CancellationToken::new();
         let follow_signals = async {
             stop.run_until_cancelled(self.deploy_on_request()).await;
-            self.supervisor.commit_data_list(&self.host).await;
             self.host.hand_off(&self.supervisor.signals.hurry).await;
             ending.cancel();
         };
@@ -203,7 +197,6 @@ impl CopyRunner {
                 _ = self.dismissed(id) => break,
                 () = self.may_start(id, is_trial) => {}
             }
-            self.supervisor.follow_handover(&self.host);
             let trial = if is_trial && self.host.awaits_trial() {
                 Some(CopyTrial::Release)
             } else {
@@ -239,8 +232,6 @@ impl CopyRunner {
                 never = self.supervisor.replace_on_request(&self.host, id, &bot) => never,
             }
             bot.stop().await;
-            // The bot may have saved for the first time at its end.
-            self.supervisor.commit_data_list(&self.host).await;
         }
         ending.run_until_cancelled(self.host.commit(CopyCommand::Ended(id))).await;
     }
@@ -278,8 +269,7 @@ impl CopyRunner {
             }
             metrics::counter!("apolo_bot_copies_cut_off_total").increment(1);
             // A paused process would keep its locks, and lose what it has not saved if it is killed.
-            let holds_file = self.supervisor.host_data.borrow().stops_first;
-            if self.stops_first() || holds_file || self.host.awaits_trial() || !bot.pause().await {
+            if self.stops_first() || self.host.awaits_trial() || !bot.pause().await {
                 return warn!(
                     "this node is cut off from its cluster, so it stops its copy of the bot"
                 );
@@ -354,11 +344,6 @@ impl CopyRunner {
                     .then_some(copies.deploy)
             };
             let number = self.host.wait_for(turn).await;
-            self.supervisor.findings.send_modify(|it| {
-                if std::mem::replace(&mut it.deploy, number) != number {
-                    it.taken_port = None;
-                }
-            });
             let (sender, mut notes) = mpsc::channel(NOTES_MAX);
             let pass_notes = async {
                 while let Some(note) = notes.recv().await {
@@ -367,8 +352,8 @@ impl CopyRunner {
             };
             let deploy = async {
                 self.supervisor.check_crashes(number)?;
-                let is_urgent = self.supervisor.is_urgent(number);
-                tokio::join!(bot.deploy_with_notes(sender, is_urgent), pass_notes).0
+                let options = self.supervisor.options_of_deploy(number);
+                tokio::join!(bot.deploy_with_notes(sender, options), pass_notes).0
             };
             let failure = tokio::select! {
                 deployed = Box::pin(deploy) => deployed.err().map(|it| shortened(&it.to_string())),

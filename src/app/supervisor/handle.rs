@@ -10,6 +10,7 @@ use super::{
     start_trial::StartTrial, task::Supervision,
 };
 use apolo_consensus::state::copies::DeployNote;
+use apolo_ports::api::DeployOptions;
 
 /// Asks for a deploy.
 #[derive(Debug)]
@@ -17,8 +18,7 @@ pub(super) struct DeployRequest {
     pub(super) result: oneshot::Sender<Result<(), DeployError>>,
     /// Takes what the caller should know meanwhile.
     pub(super) notes: Option<mpsc::Sender<DeployNote>>,
-    /// Whether the old process is harmful, so that nothing waits for its work.
-    pub(super) is_urgent: bool,
+    pub(super) options: DeployOptions,
 }
 
 /// A copy of the bot that is kept running. Dropping the last clone kills it.
@@ -108,16 +108,16 @@ impl SupervisedBot {
     /// Replaces the process with a new one. The error says why that has failed. A later call ends this one's
     /// process, unless it is ready by then.
     pub(crate) async fn deploy(&self) -> Result<(), DeployError> {
-        request_deploy(&self.deploys, None, false).await
+        request_deploy(&self.deploys, None, DeployOptions::default()).await
     }
 
     /// The same, and sends the deploy's notes as they come.
     pub(super) async fn deploy_with_notes(
         &self,
         notes: mpsc::Sender<DeployNote>,
-        is_urgent: bool,
+        options: DeployOptions,
     ) -> Result<(), DeployError> {
-        request_deploy(&self.deploys, Some(notes), is_urgent).await
+        request_deploy(&self.deploys, Some(notes), options).await
     }
 
     /// Asks all processes to end, and waits for that. Those that take too long are killed.
@@ -165,9 +165,9 @@ impl SupervisedBot {
 pub(super) async fn request_deploy(
     deploys: &mpsc::Sender<DeployRequest>,
     notes: Option<mpsc::Sender<DeployNote>>,
-    is_urgent: bool,
+    options: DeployOptions,
 ) -> Result<(), DeployError> {
     let (request, result) = oneshot::channel();
-    let _ = deploys.send(DeployRequest { result: request, notes, is_urgent }).await;
+    let _ = deploys.send(DeployRequest { result: request, notes, options }).await;
     result.await.unwrap_or(Err(DeployError::Stopped))
 }

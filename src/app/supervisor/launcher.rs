@@ -1,8 +1,8 @@
 //! What the supervisor needs of a machine: to start a process, signal it, wait for its end, and read its reports.
 
 use std::{
-    fmt, io, net::SocketAddr, os::unix::process::ExitStatusExt as _, path::PathBuf,
-    process::ExitStatus, sync::Arc, time::SystemTime,
+    fmt, io, net::SocketAddr, os::unix::process::ExitStatusExt as _, process::ExitStatus,
+    sync::Arc, time::SystemTime,
 };
 
 use futures_util::future::BoxFuture;
@@ -52,22 +52,6 @@ pub trait Launcher: fmt::Debug + Send + Sync {
         Vec::new()
     }
 
-    /// The real path of the bot's folder. It may block.
-    fn folder(&self) -> PathBuf {
-        PathBuf::new()
-    }
-
-    /// Whether a data file exists. It may block.
-    fn has_file(&self, _path: &str) -> bool {
-        true
-    }
-
-    /// The real paths of the SQLite databases that have changed since the last call, unless a build has changed them. It
-    /// may block.
-    fn changed_databases(&self) -> Vec<String> {
-        Vec::new()
-    }
-
     /// Waits for the time in which a bot should connect. Returns the likely cause if it has not.
     fn explain_silence(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async { None })
@@ -81,10 +65,6 @@ pub struct ProcessStart<'a> {
     pub id: StartId,
     /// Set under `--bot-shards`.
     pub shard: Option<BotShard>,
-    /// In a deploy, the old process, which still runs.
-    pub beside: Option<u32>,
-    /// The ports of that process at which this one has to halt.
-    pub reserved: &'a [u16],
     pub(crate) node: Option<&'a OwnBotLink>,
 }
 
@@ -109,16 +89,8 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Lets them go on at the ports in [`ProcessStart::reserved`].
-    fn release_ports(&self) {}
-
     /// `None` if they report nothing.
     fn reports(&self) -> Option<ReportReader> {
-        None
-    }
-
-    /// `None` if this machine can't tell when they save.
-    fn saves(&self) -> Option<SaveReader> {
         None
     }
 }
@@ -126,33 +98,12 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
 /// Reads what a process has reported, also after its end. It may block.
 pub type ReportReader = Arc<dyn Fn() -> ProcessReport + Send + Sync>;
 
-/// Looks at the files that a process has open. It may block.
-pub type SaveReader = Arc<dyn Fn() -> SaveState + Send + Sync>;
-
-/// Whether a process is in the middle of a save: it replaces a file of any name, or creates a data file.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub enum SaveState {
-    /// It has never begun one.
-    #[default]
-    Never,
-    /// It has, but no such file is open now.
-    Closed,
-    /// It has this file open for writing.
-    Open(String),
-}
-
 /// What the scripts have seen of a process.
 #[derive(Debug, Default)]
 pub struct ProcessReport {
     /// The TCP ports that it has bound, and those that it has found in use.
     pub bound: Vec<u16>,
     pub refused: Vec<u16>,
-    /// The paths of the data files that it has read and replaced.
-    pub held_files: Vec<String>,
-    /// A data file that this process has begun to replace. If it were killed now, no file might have the data.
-    pub replaced_file: Option<String>,
-    /// The port of [`ProcessStart::reserved`] at which it waits.
-    pub halted_at: Option<u16>,
     /// When it has last posted a message that answers no event.
     pub posted_at: Option<SystemTime>,
     /// The type of an error in the work of its start that shows broken code, and that of any other.

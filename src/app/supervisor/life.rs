@@ -23,7 +23,7 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 /// How long a process must work to prove itself.
 const PROVED_AFTER: Duration = Duration::from_secs(60);
 
-/// How long a deploy's new process may be silent by default. The old one could answer meanwhile.
+/// How long a deploy's new process may be silent by default.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a process may lack a connection if repeated events have crashed it. They may have used up the restarts that its
@@ -117,9 +117,10 @@ pub(super) struct EndsInARow {
 }
 
 impl HangRule {
-    /// Where a person may use a debugger, whose breakpoints look like a hang, the default only warns.
-    pub(super) fn of(config: &Config, may_be_debugged: bool) -> Self {
-        let only_warns = may_be_debugged && config.origin("hang-timeout") == Origin::Default;
+    /// A kill loses what the bot has not saved, and a debugger's breakpoint looks like a hang. So the default only warns,
+    /// unless the bot keeps nothing on its machine.
+    pub(super) fn of(config: &Config) -> Self {
+        let only_warns = !config.bot_moves && config.origin("hang-timeout") == Origin::Default;
         Self { timeout: config.hang_timeout, only_warns }
     }
 
@@ -128,6 +129,10 @@ impl HangRule {
         let is_set = config.origin("hang-timeout") != Origin::Default;
         let timeout = if is_set { config.hang_timeout } else { Some(TRIAL_TIMEOUT) };
         Self { timeout, only_warns: false }
+    }
+
+    pub(super) const fn timeout(self) -> Option<Duration> {
+        self.timeout
     }
 
     /// The rule for a process that owes no answer, if its lack of a connection counts as silence.
@@ -205,6 +210,11 @@ impl ProcessLife {
         {
             self.connected_at = Some(now);
         }
+    }
+
+    /// For how long it has been silent at the last look.
+    pub(super) fn silent_for(&self) -> Duration {
+        self.silence.map_or(Duration::ZERO, |(_, span)| span)
     }
 
     pub(super) const fn is_hung(&self) -> bool {

@@ -15,6 +15,7 @@ use super::{
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::{BotShard, CopyUsage, FolderSigns, whole_millis};
+use apolo_ports::api::DeployOptions;
 
 /// Each measurement reads all of `/proc`.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -143,7 +144,7 @@ pub(super) async fn measure(
                 "the bot stays above --bot-memory, so it is renewed"
             );
             metrics::counter!("apolo_bot_renewals_total").increment(1);
-            match request_deploy(&deploys, None, false).await {
+            match request_deploy(&deploys, None, DeployOptions::default()).await {
                 Ok(()) => {
                     meter.pid = None;
                     meter.usage.renewals += 1;

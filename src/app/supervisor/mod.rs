@@ -12,16 +12,16 @@
 //! in `deploy`, and in `copy_trial`, which tries a copy that is to replace one on another node.
 //!
 //! `process` watches one process: `readiness` says how far it has come, `life` decides whether it works, and `tree` ends
-//! it. `meter` measures it. `bypass` notices a new process that talks to Discord itself. `data` keeps the list
-//! of the bot's data files. `start_trial` judges a process that no deploy has started. `stop_delay` lets a replaced
+//! it. `meter` measures it. `bypass` notices a new process that talks to Discord itself. `good_starts` says how
+//! long a login may take. `start_trial` judges a process that no deploy has started. `stop_delay` lets a replaced
 //! process finish its commands. `precedent` says whether broken code is new on this machine. `replace` deploys a single copy
 //! on request.
 
 mod bypass;
 mod copies;
 mod copy_trial;
-mod data;
 mod deploy;
+mod good_starts;
 mod handle;
 mod launcher;
 mod life;
@@ -39,12 +39,9 @@ mod task;
 mod tree;
 
 pub use copies::{CopyPlacement, CopyRunner};
-#[cfg(feature = "cli")]
-pub(crate) use data::saved_data_files;
 pub(crate) use handle::{BotEnd, BotState, SupervisedBot};
 pub use launcher::{
-    LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader, SaveReader,
-    SaveState,
+    LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader,
 };
 pub(crate) use launcher::{NOT_FOUND, NOT_RUNNABLE, shell_status};
 pub use rustix::process::Signal;
@@ -62,8 +59,8 @@ use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
 use apolo_base::config::{Config, DeployOrder};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
-use apolo_consensus::state::copies::{HostCode, HostData, HostFindings};
-use data::DataFiles;
+use apolo_consensus::state::copies::{HostCode, HostFindings};
+use good_starts::GoodStarts;
 use life::HangRule;
 use phase::CopyTrial;
 use precedent::Precedents;
@@ -83,10 +80,8 @@ pub struct Supervisor {
     code: watch::Sender<HostCode>,
     /// Counts the deploys of single copies that have begun on this node.
     pub(crate) replacements: watch::Sender<u64>,
-    /// The bot's data files on this machine, and what the cluster is told about them.
-    pub(crate) data: DataFiles,
-    host_data: watch::Sender<HostData>,
     precedents: Precedents,
+    good_starts: GoodStarts,
 }
 
 /// The settings that a supervisor follows.
@@ -95,18 +90,17 @@ pub struct BotRules {
     order: DeployOrder,
     hangs: HangRule,
     trial: HangRule,
-    /// The value of `--bot-moves`.
-    moves: Option<bool>,
-    /// Whether the node runs under Kubernetes.
-    is_in_pod: bool,
+    /// Set under `--bot-moves always`.
+    moves: bool,
     memory: Option<u64>,
-    /// Set under `--restart always`.
-    restarts_after_success: bool,
+    /// The value of `--restart`.
+    restarts_after_success: Option<bool>,
     release: Option<String>,
     /// Set under `--stop-signal`.
     stop_signal: Option<Signal>,
     /// The value of `--stop-delay`.
     stop_delay: Option<Duration>,
+    holds_commands: bool,
 }
 
 /// What signals have asked of this program.
@@ -141,28 +135,20 @@ pub enum SupervisorError {
 }
 
 impl BotRules {
-    /// `may_be_debugged` says whether a person may stop the bot in a debugger.
     #[must_use]
-    pub fn of(config: &Config, may_be_debugged: bool) -> Self {
-        let (hangs, trial) = (HangRule::of(config, may_be_debugged), HangRule::on_trial(config));
+    pub fn of(config: &Config) -> Self {
         Self {
             order: config.deploy,
-            hangs,
-            trial,
-            moves: Some(config.bot_moves),
-            is_in_pod: false,
-            restarts_after_success: config.always_restarts == Some(true),
+            hangs: HangRule::of(config),
+            trial: HangRule::on_trial(config),
+            moves: config.bot_moves,
+            restarts_after_success: config.always_restarts,
             memory: config.bot_memory,
             release: config.bot_release.clone(),
             stop_signal: config.stop_signal,
             stop_delay: config.stop_delay,
+            holds_commands: config.hold_commands.is_some(),
         }
-    }
-
-    /// Under Kubernetes, data files keep the bot nowhere.
-    #[cfg(feature = "cli")]
-    pub(crate) fn in_pod(self, is_in_pod: bool) -> Self {
-        Self { is_in_pod, ..self }
     }
 }
 
@@ -172,9 +158,8 @@ impl Supervisor {
         let rules = BotRules { order: DeployOrder::StopFirst, ..BotRules::default() };
         let launcher: Arc<dyn Launcher> = Arc::new(launcher);
         Self {
-            data: DataFiles::new(Arc::clone(&launcher), None),
-            host_data: watch::Sender::default(),
             precedents: Precedents::default(),
+            good_starts: GoodStarts::default(),
             launcher,
             node: None,
             rules,
@@ -190,19 +175,21 @@ impl Supervisor {
     #[must_use]
     pub fn at(self, node: &Node, rules: BotRules) -> Self {
         let node = node.own_bot_link();
-        self.findings.send_modify(|it| it.keeps_copies = rules.moves == Some(false));
+        self.findings.send_modify(|it| it.keeps_copies = !rules.moves);
         self.code.send_modify(|it| it.release.clone_from(&rules.release));
-        let data = DataFiles::new(Arc::clone(&self.launcher), Some(&node.data_dir));
         // A simulated bot has no command, and leaves no notes on the disk.
-        let has_command = self.launcher.command().is_some();
-        let precedents =
-            if has_command { Precedents::load(&node.data_dir) } else { Precedents::default() };
+        let (precedents, good_starts) = match self.launcher.command() {
+            Some(command) => {
+                (Precedents::load(&node.data_dir), GoodStarts::load(&node.data_dir, &command))
+            }
+            None => Default::default(),
+        };
         Self {
             last_call: node.last_call.clone(),
             node: Some(node),
             rules,
-            data,
             precedents,
+            good_starts,
             ..self
         }
     }

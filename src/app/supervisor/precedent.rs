@@ -1,4 +1,4 @@
-//! Remembers whether the last process that was ready on this machine had broken code.
+//! Remembers whether the last process that has passed its trial on this machine had broken code.
 //!
 //! Many bots have always had an error at their start, and work despite it. So a trial counts such an error only if the
 //! process before it had none. That process may have ended long ago, even before the node's own start.
@@ -20,7 +20,7 @@ use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::{BotShard, Unpoisoned as _};
 
-/// What the last ready process has shown.
+/// What that process has shown.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Precedent {
@@ -37,13 +37,8 @@ pub(super) struct Precedents {
 }
 
 impl Precedent {
-    /// What a ready process shows. One that has not passed its trial may not have come to its error yet.
-    pub(super) const fn of(has_code_error: bool, has_passed: bool) -> Option<Self> {
-        match (has_code_error, has_passed) {
-            (true, _) => Some(Self::HadCodeError),
-            (false, true) => Some(Self::Clean),
-            (false, false) => None,
-        }
+    pub(super) const fn of(has_code_error: bool) -> Self {
+        if has_code_error { Self::HadCodeError } else { Self::Clean }
     }
 }
 
@@ -64,8 +59,7 @@ impl Precedents {
     }
 
     /// Nothing waits for the disk.
-    pub(super) fn note(&self, shard: Option<BotShard>, precedent: Option<Precedent>) {
-        let Some(precedent) = precedent else { return };
+    pub(super) fn note(&self, shard: Option<BotShard>, precedent: Precedent) {
         let earlier = self.known.lock().unpoisoned().insert(key(shard), precedent);
         if earlier != Some(precedent) && self.file.is_some() {
             let this = self.clone();
@@ -86,7 +80,7 @@ impl Precedents {
     }
 }
 
-fn key(shard: Option<BotShard>) -> String {
+pub(super) fn key(shard: Option<BotShard>) -> String {
     match shard {
         Some(BotShard { index, total }) => format!("{index}/{total}"),
         None => "all".to_owned(),
@@ -98,40 +92,27 @@ impl Supervision {
     pub(super) async fn note_precedent(&self) {
         let Some(process) = &self.running else { return };
         // Otherwise broken code would pass at its second attempt.
-        if process.was_ready && !self.start_trial.has_rejected(process) {
+        if process.has_passed && !process.has_unproved_code {
             let error = Reports::of(Some(process)).read().await.code_error;
-            let precedent = Precedent::of(error.is_some(), process.has_passed);
-            self.supervisor.precedents.note(self.options.shard, precedent);
+            self.supervisor.precedents.note(self.options.shard, Precedent::of(error.is_some()));
         }
     }
 
-    /// Whether broken code fails the process that replaces the running one.
-    pub(super) fn expects_clean_start(&self) -> bool {
-        match self.supervisor.precedents.of(self.options.shard) {
+    /// The reports of a process whose broken code would excuse that of the next one. `None` if it is excused already.
+    pub(super) fn precedent_of_deploy(&self) -> Option<Reports> {
+        let accepted = self.running.as_ref().filter(|process| !process.has_unproved_code);
+        let expects_clean_start = match self.supervisor.precedents.of(self.options.shard) {
             Some(precedent) => precedent == Precedent::Clean,
             // The first process is still on trial. The deploy goes on reading its reports.
-            None => self.running.as_ref().is_some_and(|process| process.was_ready),
-        }
+            None => accepted.is_some_and(|process| process.was_ready),
+        };
+        if expects_clean_start { Some(Reports::of(accepted)) } else { None }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_process_that_has_passed_its_trial_clears_an_error() {
-        let precedents = Precedents::default();
-        let after = |has_code_error, has_passed| {
-            precedents.note(None, Precedent::of(has_code_error, has_passed));
-            precedents.of(None)
-        };
-
-        assert_eq!(after(false, false), None);
-        assert_eq!(after(true, false), Some(Precedent::HadCodeError));
-        assert_eq!(after(false, false), Some(Precedent::HadCodeError));
-        assert_eq!(after(false, true), Some(Precedent::Clean));
-    }
 
     #[test]
     fn each_bot_shard_has_its_own_precedent_also_after_a_restart() {

@@ -2,8 +2,10 @@
 
 use std::{fmt, io, process::ExitStatus, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::DropGuard;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{
     Signal,
@@ -36,8 +38,13 @@ pub(super) struct StartedProcess {
     pub(super) trials: usize,
     /// Set once the process is told to end.
     pub(super) bar: Option<Arc<ClaimBar>>,
-    /// Tells the list of data files of its end. `None` without a node.
-    pub(super) _watched: Option<DropGuard>,
+    /// Whether its code is being deployed or started, or has failed in that.
+    pub(super) has_unproved_code: bool,
+    pub(super) started_at: Instant,
+    /// How long it has taken to get ready.
+    pub(super) ready_after: Option<Duration>,
+    /// For how long it has answered nothing.
+    pub(super) silence: watch::Sender<Duration>,
 }
 
 /// How a process has ended without being asked to.
@@ -67,6 +74,7 @@ impl StartedProcess {
                 self.claims.note_kill();
             }
             let silent_for = self.life.observe(self.claims.observation(), Instant::now());
+            self.silence.send_replace(self.life.silent_for());
             if let Some(status) = status {
                 return Err(ProcessEnd::Exited(status));
             }

@@ -1,6 +1,6 @@
 //! Replaces the process of one copy on request, for `apolo deploy --bot-shard` and `apolo ship`.
 //!
-//! The copy's task does that as in any deploy, so the order, the trial and the care for the bot's files are the same.
+//! The copy's task does that as in any deploy, so the order and the trial are the same.
 
 use std::future::pending;
 
@@ -12,6 +12,7 @@ use tokio::{
 use super::{SupervisedBot, Supervisor, copies::NOTES_MAX, deploy};
 use crate::app::node::{CopyHost, Replacement};
 use apolo_consensus::state::{State, copies::CopyId};
+use apolo_ports::api::DeployOptions;
 
 impl Supervisor {
     /// Follows the requests for this copy. A newer one replaces one that is under way.
@@ -50,9 +51,9 @@ impl Supervisor {
         }
     }
 
-    /// Whether the deploy of the whole bot with this number is urgent.
-    pub(super) fn is_urgent(&self, number: u32) -> bool {
-        self.node.as_ref().is_some_and(|node| node.signs.deploys().is_urgent(number))
+    /// What the caller of the deploy of the whole bot with this number has asked for.
+    pub(super) fn options_of_deploy(&self, number: u32) -> DeployOptions {
+        self.node.as_ref().map(|node| node.signs.deploys().options_of(number)).unwrap_or_default()
     }
 
     /// Fails if that deploy must replace no more processes, because its new ones keep crashing.
@@ -73,14 +74,10 @@ impl Supervisor {
         shown: &watch::Sender<Replacement>,
         number: u32,
     ) {
-        let is_urgent = shown.borrow().is_urgent;
+        let options = shown.borrow().options;
         let chances = |state: &State| (state.copies().deploy, state.bot_stop().switches);
         let chances_before = chances(&host.state());
         self.replacements.send_modify(|count| *count += 1);
-        self.findings.send_modify(|findings| {
-            findings.deploy = host.copies().deploy;
-            findings.taken_port = None;
-        });
 
         let (sender, mut notes) = mpsc::channel(NOTES_MAX);
         let pass_notes = async {
@@ -88,7 +85,7 @@ impl Supervisor {
                 update(shown, number, |last| last.notes.push(note));
             }
         };
-        let (result, ()) = tokio::join!(bot.deploy_with_notes(sender, is_urgent), pass_notes);
+        let (result, ()) = tokio::join!(bot.deploy_with_notes(sender, options), pass_notes);
         let failed_pid = self.code.borrow().failed_process;
         update(shown, number, |last| {
             last.is_over = true;

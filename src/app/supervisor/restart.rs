@@ -2,7 +2,10 @@
 
 use std::{future::pending, io, sync::Arc};
 
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -48,8 +51,9 @@ impl Supervision {
 
     pub(super) fn start_again(&mut self) -> Outcome {
         self.ends = EndsInARow::default();
+        self.has_unproved_code = true;
         match self.start_with_advice() {
-            Ok(()) => self.start_trial.begin(self.newest),
+            Ok(()) => self.begin_start_trial(),
             Err(error) => self.count_crash(error.to_string(), None),
         }
         Outcome::Done
@@ -76,8 +80,8 @@ impl Supervision {
         let Some(process) = &mut self.running else { return Outcome::Crashed };
         let pid = process.tree.process.id();
         let end = loop {
-            if process.has_passed {
-                self.start_trial.review(process, &self.supervisor).await;
+            if process.has_passed && self.start_trial.review(process, &self.supervisor).await {
+                self.has_unproved_code = false;
             }
             let (is_ready, has_passed) = (process.claims.is_ready(), process.has_passed);
             process.was_ready |= is_ready;
@@ -119,6 +123,10 @@ impl Supervision {
             node.output.note_crash(pid);
         }
         self.note_precedent().await;
+        let fails_trial = self
+            .running
+            .as_ref()
+            .is_some_and(|process| process.has_unproved_code && !process.has_passed);
         let life = self.running.take().map(|it| it.life);
         let status = match end {
             ProcessEnd::Exited(Ok(status)) if !self.options.always_restarts => {
@@ -132,7 +140,10 @@ impl Supervision {
             Some(0) if !has_logged_in && (self.was_ready || self.supervisor.was_ready()) => {
                 self.count_crash(format!("{end}, before its login"), life.as_ref());
             }
-            Some(0) if !self.supervisor.rules.restarts_after_success => {
+            Some(0) if fails_trial => {
+                self.count_crash(format!("{end}, in its trial"), life.as_ref())
+            }
+            Some(0) if !self.supervisor.restarts_after_success() => {
                 self.end = BotEnd::Exited;
                 return Outcome::Exited;
             }
@@ -164,19 +175,17 @@ impl Supervision {
     }
 
     pub(super) fn start_running(&mut self) -> io::Result<()> {
-        let process = self.start_process(&[])?;
+        let process = self.start_process()?;
         self.state.send_replace(BotState::Starting { pid: process.tree.process.id() });
         self.running = Some(process);
         Ok(())
     }
 
-    pub(super) fn start_process(&mut self, reserved: &[u16]) -> io::Result<StartedProcess> {
+    pub(super) fn start_process(&mut self) -> io::Result<StartedProcess> {
         let (Supervisor { launcher, node, rules, .. }, shard) =
             (&self.supervisor, self.options.shard);
         let claims = ProcessClaims::from_now(node.clone(), shard);
-        let beside = self.running.as_ref().map(|it| it.tree.process.id());
-        let start =
-            ProcessStart { id: claims.start.id, shard, beside, reserved, node: node.as_ref() };
+        let start = ProcessStart { id: claims.start.id, shard, node: node.as_ref() };
         let tree = ProcessTree::new(launcher.start(start)?, rules.stop_signal);
         self.newest = Some(tree.process.id());
         debug!(pid = tree.process.id(), "the bot has been started");
@@ -186,8 +195,6 @@ impl Supervision {
             logins: node.as_ref().map(|it| it.logins.clone()),
             process: tree.process.id(),
         };
-        let _watched =
-            if node.is_some() { Some(self.supervisor.data.watch(&*tree.process)) } else { None };
         Ok(StartedProcess {
             tree,
             claims,
@@ -197,12 +204,20 @@ impl Supervision {
             has_passed: false,
             trials: 0,
             bar: None,
-            _watched,
+            has_unproved_code: self.has_unproved_code,
+            started_at: Instant::now(),
+            ready_after: None,
+            silence: watch::Sender::default(),
         })
     }
 }
 
 impl Supervisor {
+    /// A script that logs in, acts and exits never passes a trial, so it ends the run.
+    fn restarts_after_success(&self) -> bool {
+        self.rules.restarts_after_success.unwrap_or_else(|| self.good_starts.has_any())
+    }
+
     fn note_ready(&self) {
         if let Some((node, command)) = self.node.as_ref().zip(self.launcher.command()) {
             node.note_ready(command);

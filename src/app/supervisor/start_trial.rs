@@ -6,6 +6,7 @@
 use std::fs;
 
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Supervisor,
@@ -13,7 +14,9 @@ use super::{
     phase::Outcome,
     precedent::Precedent,
     process::{ProcessEnd, StartedProcess},
+    task::Supervision,
 };
+use crate::app::node::OwnBotLink;
 use apolo_base::data_dir::PASSED_COMMIT;
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
@@ -35,21 +38,30 @@ pub(super) struct StartTrial {
     pub(super) first: Option<u32>,
     /// The last process whose passed trial has been reviewed.
     reviewed: Option<u32>,
-    /// The last process that has failed because of its broken code.
-    rejected: Option<u32>,
+    /// Fails the awaited process if it does not log in, or is blocked.
+    limits: Option<AbortOnDropHandle<()>>,
+}
+
+impl Supervision {
+    /// The running process has just been started by `apolo start`.
+    pub(super) fn begin_start_trial(&mut self) {
+        let Some(process) = &self.running else { return };
+        let verdict = self.start_trial.verdict.clone();
+        verdict.send_replace(StartVerdict { pid: self.newest, is_pending: true, failure: None });
+        let timeout = self.supervisor.node.as_ref().and_then(OwnBotLink::timeout_of_start);
+        let overdue = self.supervisor.until_overdue(process, timeout);
+        let limits = async move { conclude(&verdict, Some(&overdue.await)) };
+        self.start_trial.limits = Some(AbortOnDropHandle::new(tokio::spawn(limits)));
+    }
 }
 
 impl StartTrial {
-    pub(super) fn begin(&self, pid: Option<u32>) {
-        self.verdict.send_replace(StartVerdict { pid, is_pending: true, failure: None });
-    }
-
     /// Gives a ready process its trial.
     pub(super) async fn run(&self, process: &mut StartedProcess) -> Result<(), ProcessEnd> {
         let failure = if self.awaits(process) {
             match prove(process).await {
                 Outcome::Failed(reason) => {
-                    self.conclude(Some(&reason));
+                    conclude(&self.verdict, Some(&reason));
                     Some(reason)
                 }
                 _ => None,
@@ -60,50 +72,55 @@ impl StartTrial {
         if let Some(DeployError::EndedOnTrial(end)) = failure { Err(end) } else { Ok(()) }
     }
 
-    /// Looks once at the ready listeners of a process that has passed.
-    pub(super) async fn review(&mut self, process: &StartedProcess, supervisor: &Supervisor) {
+    /// Looks once at the ready listeners of a process that has passed. Returns whether its code is accepted by that.
+    pub(super) async fn review(
+        &mut self,
+        process: &mut StartedProcess,
+        supervisor: &Supervisor,
+    ) -> bool {
         let pid = process.tree.process.id();
         if self.reviewed == Some(pid) {
-            return;
+            return false;
         }
-        let error = Reports::of(Some(process)).read().await.code_error;
+        let error = Reports::of(Some(&*process)).read().await.code_error;
+        self.reviewed = Some(pid);
+        self.limits = None;
         let is_awaited = self.awaits(process);
         let shard = process.claims.start.shard;
-        match error {
-            Some(error)
-                if is_awaited && supervisor.precedents.of(shard) == Some(Precedent::Clean) =>
-            {
-                self.rejected = Some(pid);
-                self.conclude(Some(&DeployError::BrokenListener(error)));
+        if let Some(error) = &error
+            && process.has_unproved_code
+            && supervisor.precedents.of(shard) == Some(Precedent::Clean)
+        {
+            if is_awaited {
+                conclude(&self.verdict, Some(&DeployError::BrokenListener(error.clone())));
             }
-            error => {
-                supervisor.precedents.note(shard, Precedent::of(error.is_some(), true));
-                if is_awaited || self.first == Some(pid) {
-                    supervisor.note_passed_commit(pid);
-                }
-                if is_awaited {
-                    self.conclude(None);
-                }
-            }
+            return false;
         }
-        self.reviewed = Some(pid);
-    }
-
-    pub(super) fn has_rejected(&self, process: &StartedProcess) -> bool {
-        self.rejected == Some(process.tree.process.id())
+        process.has_unproved_code = false;
+        supervisor.precedents.note(shard, Precedent::of(error.is_some()));
+        supervisor.good_starts.note(shard, process.ready_after.unwrap_or_default());
+        if is_awaited || self.first == Some(pid) {
+            supervisor.note_passed_commit(pid);
+        }
+        if is_awaited {
+            conclude(&self.verdict, None);
+        }
+        true
     }
 
     fn awaits(&self, process: &StartedProcess) -> bool {
         let verdict = self.verdict.borrow();
         verdict.is_pending && verdict.pid == Some(process.tree.process.id())
     }
+}
 
-    fn conclude(&self, failure: Option<&DeployError>) {
-        self.verdict.send_modify(|verdict| {
-            verdict.is_pending = false;
+/// The first verdict counts.
+fn conclude(verdict: &watch::Sender<StartVerdict>, failure: Option<&DeployError>) {
+    verdict.send_modify(|verdict| {
+        if std::mem::take(&mut verdict.is_pending) {
             verdict.failure = failure.map(ToString::to_string);
-        });
-    }
+        }
+    });
 }
 
 impl Supervisor {

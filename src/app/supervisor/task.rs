@@ -27,10 +27,10 @@ pub(super) struct Supervision {
     pub(super) deploy: Deploy,
     /// The id of the last process that was started.
     pub(super) newest: Option<u32>,
-    /// The last port that a deploy's new process could not share with the old one.
-    pub(super) taken_port: Option<u16>,
     pub(super) ends: EndsInARow,
     pub(super) start_trial: StartTrial,
+    /// Set from the beginning of a deploy or of `apolo start` until one has passed. A restart meanwhile runs that code.
+    pub(super) has_unproved_code: bool,
     /// Whether the command has ever run. After that, a missing file may be part of an update.
     pub(super) has_run: bool,
     /// Whether the command has been ready since the node has started.
@@ -58,10 +58,10 @@ impl Supervision {
             running: None,
             other: None,
             deploy: Deploy::default(),
-            taken_port: None,
             newest: None,
             ends: EndsInARow::default(),
             start_trial,
+            has_unproved_code: false,
             has_run: false,
             was_ready: false,
             advice: None,
@@ -113,8 +113,7 @@ impl Supervision {
             Action::Judge(trial, result) => Outcome::Judged(self.judge(trial, result).await),
             Action::AwaitCommands(successor) => self.await_commands(successor).await,
             Action::End(ending) => self.end_process(ending).await,
-            Action::FallBack(sequel) => self.fall_back(sequel).await,
-            Action::Review => self.review().await,
+            Action::FallBack => self.fall_back().await,
             Action::Conclude => self.conclude().await,
             Action::Exit => Outcome::Done,
         }

@@ -55,11 +55,10 @@ impl ProcessTree {
         if !std::mem::replace(&mut self.is_signalled, true) || signal == Signal::KILL {
             self.process.signal(signal);
         }
-        // A process that is frozen, or waits at a port, handles no signal.
+        // A process that is frozen handles no signal.
         if signal != Signal::KILL {
             self.thaw();
         }
-        self.process.release_ports();
         let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
         if ended.is_err() {
             let has_detached = self.process.signal_detached(signal);

@@ -90,7 +90,7 @@ pub enum PlantedFault {
     UnpassedCheckpoint,
     /// A second client of a start takes the claim from the first.
     DisplacingClient,
-    /// A deploy runs two processes that hold the same file.
+    /// A deploy runs two processes, although the order is stop-first.
     OverlappingHolders,
     /// A node does not tell the cluster that the bot has to stay with its data.
     ForgottenData,

@@ -56,7 +56,7 @@ pub use logs::{LogLine, LogsRequest, LogsView};
 pub use notify::{Notification, Notifier, WebhookMessage, is_speaker};
 pub use paths::{PathProblem, PathProblemKind};
 pub use ready::{Readiness, ReadinessCondition, gateway_readiness, readiness};
-pub use replacement::{ReplacementRequest, ReplacementView};
+pub use replacement::{DeployOptions, ReplacementRequest, ReplacementView};
 pub use reshard::{
     FullestShard, ReshardEnd, ReshardPlan, ReshardRequest, ReshardStage, ReshardView, SideSetView,
     SideShardRow,

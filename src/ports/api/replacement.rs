@@ -2,14 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
+/// What the caller of a deploy asks for.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployOptions {
+    /// Whether the old process is harmful, so that nothing waits for its work.
+    pub is_urgent: bool,
+    /// How long a new process may take to log in. By default, its last good start decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+}
+
 /// What a caller wants to know or to have done about a bot shard's process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ReplacementRequest {
     /// Begins to replace the process.
-    Begin {
-        /// Whether the old process is harmful, so that nothing waits for its work.
-        is_urgent: bool,
-    },
+    Begin(DeployOptions),
     /// Asks how far the last replacement has come.
     Show,
 }

@@ -7,9 +7,9 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobsAnswer, JobsRequest, KvAnswer, KvRequest, LogsRequest, LogsView, ReplacementRequest,
-    ReplacementView, RequestError, ReshardEnd, ReshardPlan, ReshardRequest, StatusView,
-    TokenAnswer, TokenAsk, Unhalted,
+    DeployOptions, JobsAnswer, JobsRequest, KvAnswer, KvRequest, LogsRequest, LogsView,
+    ReplacementRequest, ReplacementView, RequestError, ReshardEnd, ReshardPlan, ReshardRequest,
+    StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::timeline::Timeline;
 use apolo_base::model::{GuildId, ShardId, UnixMillis};
@@ -176,13 +176,14 @@ pub enum ChangeRequest {
     /// Lets this node leave the cluster.
     Leave,
     /// Replaces the processes of the bot's copies, one by one.
-    Deploy,
-    /// The same, but nothing waits for the work of the old processes.
-    DeployUrgently,
+    Deploy(DeployOptions),
     /// Ends the bot's processes, while the shards stay connected.
     Stop,
     /// Starts them again.
-    Start,
+    Start {
+        /// How long a process may take to log in. By default, its last good start decides.
+        timeout_ms: Option<u64>,
+    },
     /// Starts them on another node, which is then the bot's machine.
     StartOn {
         /// The node's name or id.

@@ -10,17 +10,26 @@ use axum::{
 use serde::Deserialize;
 
 use super::shared::{CallerContext, Shared, answer, problem, refusal};
-use crate::api::{ChangeRequest, ReplacementRequest};
+use crate::api::{ChangeRequest, DeployOptions, ReplacementRequest};
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct DeployQuery {
     #[serde(default)]
     urgent: bool,
+    timeout_ms: Option<u32>,
+}
+
+impl DeployQuery {
+    fn options(&self) -> DeployOptions {
+        DeployOptions { is_urgent: self.urgent, timeout_ms: self.timeout_ms.map(u64::from) }
+    }
 }
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/api/v1/deploy", post(deploy_all))
+        .route("/api/v1/start", post(start))
         .route("/api/v1/deploy/{botShard}", post(deploy_one).get(show_one))
 }
 
@@ -32,8 +41,21 @@ async fn deploy_all(
         return refused;
     }
     let change = match query {
-        Ok(query) if query.urgent => ChangeRequest::DeployUrgently,
-        Ok(_) => ChangeRequest::Deploy,
+        Ok(query) => ChangeRequest::Deploy(query.options()),
+        Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    };
+    answer(shared.0.source.operations().change(change).await)
+}
+
+async fn start(
+    query: Result<Query<DeployQuery>, QueryRejection>,
+    (shared, kind, headers): CallerContext,
+) -> Response {
+    if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
+        return refused;
+    }
+    let change = match query {
+        Ok(query) => ChangeRequest::Start { timeout_ms: query.options().timeout_ms },
         Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
     };
     answer(shared.0.source.operations().change(change).await)
@@ -48,13 +70,13 @@ async fn deploy_one(
         return refused;
     }
     let request = match query {
-        Ok(query) => ReplacementRequest::Begin { is_urgent: query.urgent },
+        Ok(query) => ReplacementRequest::Begin(query.options()),
         Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
     };
     answer(shared.0.source.operations().replacement(bot_shard, request).await)
 }
 
-/// This needs the same permission as changes, because the notes name the bot's files.
+/// This needs the same permission as changes, because a failure may quote the bot's errors.
 async fn show_one(Path(bot_shard): Path<u32>, (shared, kind, headers): CallerContext) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;

@@ -85,7 +85,6 @@ pub(super) fn router(
         .route("/api/v1/move/{shard}/{node}", post(move_shard))
         .route("/api/v1/remove/{node}", post(remove))
         .route("/api/v1/stop", post(stop_bot))
-        .route("/api/v1/start", post(start_bot))
         .route("/api/v1/start/{node}", post(start_bot_on))
         .route("/api/v1/leave", post(leave))
         .route("/api/v1/transfer-leader", post(transfer_leader))
@@ -222,10 +221,6 @@ async fn remove(Path(node): Path<String>, asked: CallerContext) -> Response {
 
 async fn stop_bot(asked: CallerContext) -> Response {
     change(ChangeRequest::Stop, asked).await
-}
-
-async fn start_bot(asked: CallerContext) -> Response {
-    change(ChangeRequest::Start, asked).await
 }
 
 async fn start_bot_on(Path(node): Path<String>, asked: CallerContext) -> Response {

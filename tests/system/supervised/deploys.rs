@@ -25,21 +25,6 @@ await import(process.env.BOT);
 createServer().on("error", (it) => console.log(`port ${it.code}`)).listen(process.argv[2], () => console.log("port open"));
 "#;
 
-/// Moves its data aside, and writes it anew only when it has its port, or with `logs in`, when it has logged in.
-const MIGRATES: &str = r#"
-import { once } from "node:events";
-import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
-const coins = readFileSync("coins.json");
-renameSync("coins.json", "coins.old");
-if (readFileSync("order", "utf8") === "logs in") await import(process.env.BOT);
-await once(createServer().listen(process.argv[2]), "listening");
-writeFileSync("coins.json", coins);
-rmSync("coins.old");
-console.log("port open");
-await import(process.env.BOT);
-"#;
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
     if !has_discord_js() {
@@ -55,7 +40,6 @@ async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
     line.signal(Signal::HUP);
 
     bot.message_reaches(bot.pid("ready", 1).await).await;
-    bot.says("coins.json in memory").await;
     let paid: Vec<u32> = bot.reported("paid").iter().map(|it| it.parse().unwrap()).collect();
     assert!(paid.is_sorted_by(|one, next| one < next), "{paid:?}");
 }
@@ -81,52 +65,21 @@ async fn no_deploy_finds_the_port_of_the_bot_in_use() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn the_check_of_a_bot_with_a_port_refuses_broken_code_and_interrupts_no_save() {
+async fn under_start_first_a_taken_port_fails_the_deploy_although_the_bot_catches_the_error() {
     if !has_discord_js() {
         return;
     }
-    for order in ["listens", "logs in"] {
-        let bot = BotFolder::new().await;
-        bot.write("bot.mjs", HOLDS_PORT);
-        bot.write("coins.json", "5000");
-        bot.write("order", order);
-        let line = bot.start(&format!("{RUN} node bot.mjs {}", free_address().port()));
-        bot.says("port open").await;
-        line.signal(Signal::HUP);
-        bot.says("the deploy is done").await;
-        let readies = bot.reported("ready").len();
-        bot.write("bot.mjs", "throw new Error('this version is broken');");
-        line.signal(Signal::HUP);
-        bot.says("the old process goes on").await;
-        bot.message_reaches(bot.pid("ready", readies - 1).await).await;
-        bot.write("bot.mjs", MIGRATES);
-
-        line.signal(Signal::HUP);
-
-        until("the deploy", async || bot.said().matches("the deploy is done").count() == 2).await;
-        assert_eq!(fs::read_to_string(bot.folder.path().join("coins.json")).unwrap(), "5000");
-        assert_eq!(bot.reported("port"), ["open"; 3]);
-        assert!(bot.said().contains("has begun to replace a file"));
-        bot.message_reaches(bot.pid("ready", readies).await).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn code_that_breaks_after_it_has_asked_for_its_port_stops_nothing() {
-    if !has_discord_js() {
-        return;
-    }
-    let listens = "require('node:net').createServer().listen(process.argv[2]);";
     let bot = BotFolder::new().await;
-    bot.write("bot.cjs", &format!("{listens} import(process.env.BOT);"));
-    let line = bot.start(&format!("{RUN} node bot.cjs {}", free_address().port()));
+    bot.write("bot.mjs", HOLDS_PORT);
+    let port = free_address().port();
+    let line = bot.start(&format!("{START_FIRST} node bot.mjs {port}"));
     let old = bot.pid("ready", 0).await;
-    bot.write("bot.cjs", &format!("{listens} require('./typo');"));
+    bot.says("port open").await;
 
     line.signal(Signal::HUP);
 
-    bot.says("the old process goes on").await;
+    bot.says(&format!("the old process goes on: the new process needs port {port}")).await;
+    assert!(bot.said().contains("`--deploy stop-first`, or share the port with SO_REUSEPORT"));
     bot.message_reaches(old).await;
 }
 
@@ -136,7 +89,7 @@ async fn a_ready_listener_that_lacks_a_module_fails_the_deploy() {
         return;
     }
     let bot = BotFolder::new().await;
-    let line = bot.start(&format!("{RUN} node $BOT"));
+    let line = bot.start(&format!("{START_FIRST} node $BOT"));
     let good = bot.pid("ready", 0).await;
     until("the node knows it", async || bot.folder.path().join(WAS_READY).exists()).await;
     bot.write("version", "incomplete");
@@ -154,7 +107,7 @@ async fn the_good_process_outlives_two_versions_that_throw_once_they_are_ready()
         return;
     }
     let bot = BotFolder::new().await;
-    let line = bot.start(&format!("{RUN} node $BOT"));
+    let line = bot.start(&format!("{START_FIRST} node $BOT"));
     let good = bot.pid("ready", 0).await;
     bot.write("version", "throws");
 
@@ -175,7 +128,7 @@ async fn a_deploy_warns_only_if_the_old_process_posts_beside_the_new_one() {
     }
     let bot = BotFolder::new().await;
     bot.write("version", "careless");
-    let line = bot.start(&format!("{RUN} node $BOT"));
+    let line = bot.start(&format!("{START_FIRST} node $BOT"));
     bot.pid("ready", 0).await;
     bot.write("version", "says goodbye");
 
@@ -190,12 +143,12 @@ async fn a_deploy_warns_only_if_the_old_process_posts_beside_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_stop_first_the_new_process_reads_what_the_old_one_has_saved() {
+async fn with_no_setting_the_new_process_reads_what_the_old_one_has_saved() {
     if !has_discord_js() {
         return;
     }
     let bot = BotFolder::new().await;
-    let line = bot.start("$APOLO run --deploy stop-first -- node $BOT");
+    let line = bot.start(&format!("{RUN} node $BOT"));
     bot.message_reaches(bot.pid("ready", 0).await).await;
 
     line.signal(Signal::HUP);

@@ -43,12 +43,13 @@ async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_rea
         return;
     }
     let bot = BotFolder::new().await;
-    let (run, path) = (format!("{RUN} sh bot.sh"), |name: &str| bot.folder.path().join(name));
+    let (run, path) =
+        ("$APOLO run --restart on-failure -- sh bot.sh", |name: &str| bot.folder.path().join(name));
     bot.write("bot.sh", "[ -e away ] || exec node $BOT");
     bot.write("away", "");
-    assert_eq!(bot.start(&run).status().await, Some(0), "it has never been ready");
+    assert_eq!(bot.start(run).status().await, Some(0), "it has never been ready");
     fs::remove_file(path("away")).unwrap();
-    let mut line = bot.start(&run);
+    let mut line = bot.start(run);
     let first = bot.pid("ready", 0).await;
     until("the note", async || path("apolo-data/bot-was-ready").exists()).await;
 
@@ -61,7 +62,7 @@ async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_rea
     assert_eq!(bot.start(&format!("{RUN} true")).status().await, Some(0), "another command");
 
     bot.write("output", "");
-    let mut line = bot.start(&run);
+    let mut line = bot.start(run);
     bot.says(CRASH).await;
 
     fs::remove_file(path("away")).unwrap();
@@ -69,6 +70,28 @@ async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_rea
     bot.message_reaches(last).await;
     kill_process(last, Signal::TERM).unwrap();
     assert_eq!(line.status().await, Some(0), "it has logged in");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_0_restarts_a_bot_that_has_passed_a_trial_and_ends_the_run_of_a_script() {
+    const SCRIPT: &str = "await import(process.env.BOT); process.exit(0);";
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let mut line = bot.start(&format!("{RUN} node $BOT"));
+    let first = bot.pid("ready", 0).await;
+    bot.has_passed_a_trial().await;
+    bot.message_reaches(first).await;
+
+    kill_process(first, Signal::TERM).unwrap();
+
+    bot.message_reaches(bot.pid("ready", 1).await).await;
+    assert!(bot.said().contains("the bot has ended, and starts again"));
+    line.signal(Signal::TERM);
+    line.status().await;
+    bot.write("post.mjs", SCRIPT);
+    assert_eq!(bot.start(&format!("{RUN} node post.mjs")).status().await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,9 +8,9 @@ mod output;
 mod ports;
 mod precedents;
 mod returns;
-mod saves;
 mod signals;
 mod slow_commands;
+mod trials;
 mod without_data;
 
 use std::{
@@ -38,6 +38,7 @@ use crate::libraries::bot::{Script, place};
 
 /// What stands before the bot's command.
 const RUN: &str = "$APOLO run --";
+const START_FIRST: &str = "$APOLO run --deploy start-first --";
 const BOTH_WAYS: [&str; 2] = ["", RUN];
 
 /// A bot in a shell, which reports its process id, its signals and its input.
@@ -107,6 +108,11 @@ impl BotFolder {
     async fn pid(&self, word: &str, nth: usize) -> Pid {
         until(word, async || self.reported(word).len() > nth).await;
         self.reported(word)[nth].parse().ok().and_then(Pid::from_raw).expect("a process id")
+    }
+
+    async fn has_passed_a_trial(&self) {
+        let note = self.folder.path().join("apolo-data/bot-good-starts.json");
+        until("the trial", async || note.exists()).await;
     }
 
     /// Causes a message, and waits until this process has it.

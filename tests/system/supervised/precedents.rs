@@ -1,4 +1,4 @@
-//! An error at the bot's start fails a trial only if the last ready process on the machine had none.
+//! An error at the bot's start fails a trial only if the last process that has passed one on the machine had none.
 
 use super::*;
 
@@ -81,4 +81,23 @@ async fn a_new_error_fails_although_the_clean_process_has_ended_before_the_nodes
     assert!(!passes_after_crash(&bot, &line).await);
 
     assert!(bot.said().contains(REJECTION));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broken_code_fails_its_second_deploy_too() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let line = start(&bot, CLEAN);
+    is_noted(&bot, "clean").await;
+    bot.write("bot.mjs", HARMLESS);
+
+    for failures in 1..=2 {
+        line.signal(Signal::HUP);
+
+        let failed = || bot.said().matches(REJECTION).count();
+        until("the failure", async || failed() == failures).await;
+    }
+    assert!(!bot.said().contains("the deploy is done"));
 }

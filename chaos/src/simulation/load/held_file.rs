@@ -1,16 +1,12 @@
 //! A data file that the bot reads at its start, and replaces from memory at each event and when it is told to end.
 //!
-//! Each machine has one for each bot shard. The process reports it as the scripts do.
+//! Each machine has one for each bot shard.
 
-use std::{collections::BTreeMap, sync::Arc};
-
-use apolo::supervisor::{ProcessReport, ProcessStart, ReportReader};
+use std::collections::BTreeMap;
 
 use super::process::Process;
 use crate::simulation::checks::{Condition, check};
 use crate::simulation::world::Shared;
-
-const PATH: &str = "/bot/coins.json";
 
 /// A machine and a bot shard.
 type FileKey = (usize, [u64; 2]);
@@ -23,20 +19,9 @@ static WRITERS: Shared<BTreeMap<FileKey, Vec<usize>>> = Shared::new(BTreeMap::ne
 pub(crate) struct HeldFile {
     /// How many versions there were when it last read or wrote. `None` until it has read the file.
     versions: Option<usize>,
-    pub(crate) is_reported: bool,
-    /// In a deploy, the other process, if the old one had reported the file before the new one started.
-    rivals: Vec<usize>,
 }
 
 impl Process {
-    pub(super) fn note_deploy(&self, start: ProcessStart<'_>) {
-        let old = start.beside.map(|id| self.world.processes.lock()[id as usize]);
-        if let Some(old) = old.filter(|it| it.file.lock().is_reported) {
-            old.file.lock().rivals.push(self.id);
-            self.file.lock().rivals.push(old.id);
-        }
-    }
-
     pub(super) fn read_file(&self) {
         let Some(key) = self.file_key() else { return };
         self.file.lock().versions = Some(WRITERS.lock().entry(key).or_default().len());
@@ -56,21 +41,12 @@ impl Process {
         let Some((key, versions)) = key.zip(file.versions) else { return };
         let mut all = WRITERS.lock();
         let writers = all.entry(key).or_default();
-        let overwritten = writers[versions..].iter().find(|it| file.rivals.contains(it));
+        let overwritten = writers.get(versions);
         check(Condition::DeploysKeepFiles, overwritten.is_none(), || {
             format!("process {} overwrites a change of process {overwritten:?}", self.id)
         });
         writers.push(self.id);
-        (file.versions, file.is_reported) = (Some(writers.len()), true);
-    }
-
-    pub(super) fn file_reports(&'static self) -> Option<ReportReader> {
-        self.world.plan.habits.holds_file.then_some(())?;
-        Some(Arc::new(move || {
-            let replaced_file = self.file.lock().is_reported.then(|| PATH.to_owned());
-            let held_files = replaced_file.iter().cloned().collect();
-            ProcessReport { held_files, replaced_file, ..ProcessReport::default() }
-        }))
+        file.versions = Some(writers.len());
     }
 
     fn file_key(&self) -> Option<FileKey> {

@@ -5,9 +5,7 @@ use std::{
 };
 
 use apolo::GuildId;
-use apolo::supervisor::{
-    LaunchedProcess, Launcher, ProcessStart, ProcessUsage, ReportReader, Signal,
-};
+use apolo::supervisor::{LaunchedProcess, Launcher, ProcessStart, ProcessUsage, Signal};
 use futures_util::future::BoxFuture;
 use tokio::{
     sync::{Notify, watch},
@@ -253,7 +251,6 @@ impl Launcher for MachineLauncher {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
         let shard = start.shard.map_or([0, 1], |it| [it.index, it.total.get()].map(u64::from));
         let process = Process::start(self.0, shard, Some((self.1, start.id.0)), Habits::default());
-        process.note_deploy(start);
         record::tell(&format!("  node{} starts process {}", self.1, process.id));
         Ok(Box::new(process))
     }
@@ -272,9 +269,6 @@ impl LaunchedProcess for &'static Process {
         }
         if signal != Signal::KILL && self.is_alive() {
             self.save_file();
-        } else if self.world.plan.habits.holds_file {
-            // A first report of the file ends a new process that may have events.
-            self.kill();
         }
         if signal == Signal::KILL || cleanup.is_zero() {
             return self.end(signal);
@@ -283,10 +277,6 @@ impl LaunchedProcess for &'static Process {
             process.while_unblocked(sleep(cleanup)).await;
             process.end(signal);
         });
-    }
-
-    fn reports(&self) -> Option<ReportReader> {
-        Process::file_reports(self)
     }
 
     fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>> {

@@ -23,7 +23,7 @@ impl Run {
         self.pass(seconds(5));
         assert_eq!(self.world.processes.lock().len(), started);
         let running = (0..3).find(|it| self.world.node(*it).is_some()).expect("a node runs");
-        self.cluster.machines[running].change(ChangeRequest::Start);
+        self.cluster.machines[running].change(ChangeRequest::Start { timeout_ms: None });
         self.only_process(30)
     }
 }

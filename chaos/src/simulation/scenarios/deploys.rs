@@ -3,6 +3,8 @@
 use super::*;
 use crate::simulation::plan::millis;
 
+const STOP_FIRST: &str = "--deploy stop-first --bot-moves never --repeats off";
+
 impl Run {
     /// Checks that the deploy fails within `limit`, and that the old process goes on.
     pub(super) fn deploy_blocking_code(&mut self, old: &Process, after: Duration, limit: u64) {
@@ -41,18 +43,6 @@ fn replace_a_deploy(run: &mut Run) {
     assert_eq!((run.deployed(10), run.only_process(2).id), (Ok(()), second.id));
     assert_eq!(logged("a newer deploy has replaced it"), 1);
     run.loses_nothing(2);
-}
-
-/// Begins a deploy of a bot that has not saved its file yet. Returns the old process, and the new one before its login.
-fn overlap_before_any_save(stage: &mut Stage) -> (&mut Run, &'static Process, &'static Process) {
-    stage.habits.holds_file = true;
-    stage.habits.saves_nothing = true;
-    let (run, old, at) = stage.hosts(1, "");
-    run.edit([at], |it| it.start = seconds(10));
-    run.edit([at], |code| code.saves_nothing = false);
-    let new = run.deploy();
-    run.pass(seconds(1));
-    (run, old, new)
 }
 
 /// Lets a deploy fail after its process has handled a new role in each guild. Returns the old process.
@@ -182,20 +172,19 @@ scenarios!(
 
     fn a_bot_that_holds_a_file_never_has_two_processes(stage: &mut Stage) {
         stage.habits.holds_file = true;
-        let (run, old, _) = stage.hosts(1, "");
+        let (run, old, _) = stage.hosts(1, STOP_FIRST);
         old.save_file();
 
         let new = run.deploy();
 
         assert!(!old.is_alive());
         assert_eq!((run.deployed(15), run.only_process(2).id), (Ok(()), new.id));
-        assert_eq!(logged("holds /bot/coins.json in memory"), 1);
         run.loses_nothing(2);
     }
 
     fn broken_code_stops_a_bot_that_holds_a_file(stage: &mut Stage) {
         stage.habits.holds_file = true;
-        let (run, old, at) = stage.hosts(1, "");
+        let (run, old, at) = stage.hosts(1, STOP_FIRST);
         old.save_file();
         run.edit([at], |it| it.is_broken = true);
 
@@ -206,29 +195,28 @@ scenarios!(
         run.loses_nothing(30);
     }
 
-    fn a_file_that_is_first_reported_during_a_deploy_lets_the_old_process_end_first(
-        stage: &mut Stage,
-    ) {
-        let (run, old, first) = overlap_before_any_save(stage);
+    fn code_that_never_logs_in_fails_soon_without_an_old_process_and_goes_on(stage: &mut Stage) {
+        let (run, _, at) = stage.hosts(1, STOP_FIRST);
+        run.pass(seconds(6));
+        run.edit([at], |code| code.is_stuck = true);
 
-        old.begin_to_save();
+        let new = run.deploy();
 
-        assert_eq!((run.deployed(35), first.count("READY")), (Ok(()), 0));
-        assert!(!first.file.lock().is_reported, "it has saved stale data");
-        assert_eq!(run.only_process(2).id, first.id + 1);
-        run.loses_nothing(2);
+        assert!(run.deployed(50).is_err_and(|why| why.contains("not logged in within 45 s")));
+        run.pass(seconds(90));
+        assert!(new.is_alive());
     }
 
-    fn a_new_process_that_has_begun_to_replace_a_file_is_not_killed(stage: &mut Stage) {
-        let (run, old, new) = overlap_before_any_save(stage);
+    fn code_that_blocks_fails_soon_without_an_old_process_and_is_not_killed(stage: &mut Stage) {
+        let (run, _, at) = stage.hosts(1, STOP_FIRST);
+        run.edit([at], |code| code.hangs_after = Some(seconds(1)));
 
-        new.save_file();
-        old.begin_to_save();
+        let new = run.deploy();
 
-        run.within(2, "the old process is stopped", |_| !old.is_alive());
-        assert_eq!((run.deployed(20), run.only_process(2).id), (Ok(()), new.id));
-        assert_eq!(logged("so changes may be lost"), 1);
-        run.loses_nothing(2);
+        assert!(run.deployed(30).is_err_and(|why| why.contains("answered nothing for 20 s")));
+        run.pass(seconds(90));
+        assert!(new.is_alive());
+        assert_eq!(logged("the bot hangs"), 1);
     }
 
     fn a_takeover_within_the_new_start_begins_its_trial_anew(stage: &mut Stage) {

@@ -122,30 +122,6 @@ scenarios!(
         assert_eq!(run.only_process(2).id, new.id);
     }
 
-    fn a_first_save_ends_the_delay(stage: &mut Stage) {
-        stage.habits.holds_file = true;
-        stage.habits.saves_nothing = true;
-        let (run, old, _) = stage.hosts(1, DELAY);
-        let new = run.deploy_until_the_delay();
-
-        new.begin_to_save();
-
-        run.within(4, "the old process ends", |_| !old.is_alive());
-    }
-
-    fn a_first_save_of_the_old_process_repeats_the_deploy_as_stop_first(stage: &mut Stage) {
-        stage.habits.holds_file = true;
-        stage.habits.saves_nothing = true;
-        let (run, old, _) = stage.hosts(1, DELAY);
-        let stale = run.deploy_until_the_delay();
-        run.pass(seconds(10));
-
-        old.begin_to_save();
-
-        assert_eq!(run.deployed(30), Ok(()));
-        assert!(run.only_process(2).id > stale.id);
-    }
-
     fn a_hang_of_the_new_process_fails_the_deploy_and_the_old_one_goes_on(stage: &mut Stage) {
         let (run, old, _) = stage.hosts(1, DELAY);
         let new = run.deploy_until_the_delay();

@@ -268,7 +268,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
-    let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config, true)));
+    let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config)));
     let runner = own_bot.clone().map(|bot| CopyRunner::new(bot, &run.node));
     panel.introduce()?;
     introduce(&run, &arguments, &config, log)?;

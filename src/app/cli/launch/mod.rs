@@ -42,7 +42,7 @@ use std::{
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use tempfile::TempDir;
@@ -50,10 +50,8 @@ use tokio::process::Command;
 
 use super::CommandFailure;
 use apolo_base::config::{Environment, GATEWAY_URL_VARIABLE};
-use apolo_base::model::UnixMillis;
 use apolo_base::system::processes::own_program_link;
 use commits::StartCommits;
-use inspect::Databases;
 use scripts::Scripts;
 use supervise::RunningReports;
 
@@ -68,9 +66,6 @@ pub(super) struct BotCommand {
     reports: TempDir,
     /// The same for each supervised process.
     pub(super) processes: RunningReports,
-    pub(super) databases: Databases,
-    /// When the last supervised process has started.
-    started_at: Mutex<UnixMillis>,
     commits: StartCommits,
     /// This program. Its path is read early, because an update may replace the file.
     apolo: PathBuf,
@@ -104,8 +99,6 @@ impl BotCommand {
             scripts,
             reports,
             processes: RunningReports::default(),
-            databases: Databases::default(),
-            started_at: Mutex::new(UnixMillis::now()),
             commits: StartCommits::default(),
             apolo,
             variables,

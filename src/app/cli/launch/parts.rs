@@ -16,8 +16,6 @@ const PRELOAD: &[Part] = parts!["preload":
     "wrappers.cjs",
     "environment.cjs",
     "reports.cjs",
-    "imports.cjs",
-    "held.cjs",
     "children.cjs",
     "exits.cjs",
     "connections.cjs",
@@ -30,7 +28,6 @@ const PRELOAD: &[Part] = parts!["preload":
     "eris.cjs",
     "managers.cjs",
     "emitters.cjs",
-    "files.cjs",
     "ports.cjs",
     "main.cjs",
 ];
@@ -41,7 +38,6 @@ const SITECUSTOMIZE: &[Part] = parts!["sitecustomize":
     "wrappers.py",
     "environment.py",
     "reports.py",
-    "held.py",
     "children.py",
     "exits.py",
     "readiness.py",
@@ -50,7 +46,6 @@ const SITECUSTOMIZE: &[Part] = parts!["sitecustomize":
     "redirect.py",
     "discord_py.py",
     "hikari.py",
-    "files.py",
     "ports.py",
     "main.py",
 ];

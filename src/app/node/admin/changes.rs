@@ -24,10 +24,9 @@ pub(in crate::app::node) async fn change(
         ChangeRequest::Move { shard, to } => hand_off(&state, shard, &to)?,
         ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
         ChangeRequest::Stop => return super::copies::switch(raft, true).await,
-        ChangeRequest::Start => return super::copies::switch(raft, false).await,
         ChangeRequest::StartOn { node } => return super::data::start_on(raft, &node).await,
-        ChangeRequest::Deploy => return super::copies::deploy(raft).await,
-        ChangeRequest::DeployUrgently
+        ChangeRequest::Deploy(_)
+        | ChangeRequest::Start { .. }
         | ChangeRequest::Leave
         | ChangeRequest::Respawn { .. }
         | ChangeRequest::NewSession { .. } => {

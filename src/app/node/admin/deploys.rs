@@ -1,4 +1,4 @@
-//! Passes a request about a deploy on to the nodes with the copies: to replace one process, or to hurry.
+//! Passes a request about a deploy on to the nodes with the copies: to replace one process, to hurry, or to wait longer.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,40 @@ use crate::app::node::own_deploys::{CopyRequest, Replacement};
 use apolo_base::model::{Format, NodeId};
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{BotCopy, CopyId};
-use apolo_ports::api::{ChangeResult, ReplacementRequest, ReplacementView};
+use apolo_ports::api::{ChangeResult, DeployOptions, ReplacementRequest, ReplacementView};
 
-/// Begins a deploy of the whole bot that waits for no work of the old processes.
-pub(super) async fn deploy_urgently(view: &NodeView) -> Result<ChangeResult, String> {
-    let state = view.raft.states().borrow().without_user();
-    let request = CopyRequest::Hurry(state.copies().deploy + 1);
-    let hosts: BTreeSet<_> = state.copies().placed.values().map(|copy| copy.node).collect();
-    // A node that does not answer only takes longer.
-    join_all(hosts.into_iter().map(|node| ask(view, node, request))).await;
+/// Begins a deploy of the whole bot.
+pub(super) async fn deploy(
+    view: &NodeView,
+    options: DeployOptions,
+) -> Result<ChangeResult, String> {
+    let number = view.raft.states().borrow().copies().deploy + 1;
+    if options.is_urgent {
+        tell_hosts(view, CopyRequest::Hurry(number)).await;
+    }
+    if let Some(timeout_ms) = options.timeout_ms {
+        tell_hosts(view, CopyRequest::AllowDeploy(number, timeout_ms)).await;
+    }
     copies::deploy(&view.raft).await
+}
+
+/// Starts a bot that `apolo stop` has stopped.
+pub(super) async fn start(
+    view: &NodeView,
+    timeout_ms: Option<u64>,
+) -> Result<ChangeResult, String> {
+    if let Some(timeout_ms) = timeout_ms {
+        let switch = view.raft.states().borrow().bot_stop().switches.wrapping_add(1);
+        tell_hosts(view, CopyRequest::AllowStart(switch, timeout_ms)).await;
+    }
+    copies::switch(&view.raft, false).await
+}
+
+/// A node that does not answer keeps to the defaults.
+async fn tell_hosts(view: &NodeView, request: CopyRequest) {
+    let state = view.raft.states().borrow().without_user();
+    let hosts: BTreeSet<_> = state.copies().placed.values().map(|copy| copy.node).collect();
+    join_all(hosts.into_iter().map(|node| ask(view, node, request))).await;
 }
 
 /// Begins to replace the process of one bot shard, or says how far that has come.
@@ -31,14 +55,14 @@ pub(super) async fn replacement(
     let (id, copy) = find(&state, bot_shard)?;
     let node = name_of(&state, copy.node);
     let own_request = match request {
-        ReplacementRequest::Begin { is_urgent } => {
+        ReplacementRequest::Begin(options) => {
             if let Some((old_id, old)) = state.copies().rivals(id).find(|(_, old)| old.is_stopping)
             {
                 ask(view, old.node, CopyRequest::MakeWay(old_id)).await;
             }
             check_replaceable(&state, id, bot_shard)?;
             copies::make_way_for_deploy(&view.raft, &state).await?;
-            CopyRequest::Replace { copy: id, is_urgent }
+            CopyRequest::Replace { copy: id, options }
         }
         ReplacementRequest::Show => CopyRequest::Show(id),
     };

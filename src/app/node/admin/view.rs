@@ -279,8 +279,11 @@ impl Operations for NodeView {
             return changes::respawn(state, self.me, registry, &self.peer_status, shard, is_new)
                 .boxed();
         }
-        if change == ChangeRequest::DeployUrgently {
-            return deploys::deploy_urgently(self).boxed();
+        if let ChangeRequest::Deploy(options) = change {
+            return deploys::deploy(self, options).boxed();
+        }
+        if let ChangeRequest::Start { timeout_ms } = change {
+            return deploys::start(self, timeout_ms).boxed();
         }
         if change != ChangeRequest::Leave {
             return changes::change(&self.raft, &self.admin, change).boxed();

@@ -1,17 +1,19 @@
 //! The actions that replace the process of a copy with a new one. `phase` has their order.
 //!
-//! This file begins and concludes a deploy. `trial.rs` lets a new process load its guilds and prove itself. `beside.rs`
-//! watches the two processes while both run, and `conflict.rs` says when they must not. `ending.rs` ends them.
+//! This file begins and concludes a deploy. `trial.rs` lets a new process load its guilds and prove itself. `limits.rs`
+//! ends that soon while the bot is down. `beside.rs` watches the two processes while both run, and `obstacle.rs` reads
+//! their reports. `ending.rs` ends them.
 
 mod beside;
-mod conflict;
 mod ending;
+mod limits;
+mod obstacle;
 mod trial;
 
-pub(super) use conflict::{REPORTS_EVERY, Reports};
+pub(super) use obstacle::Reports;
 pub(super) use trial::{TRIAL, pass_trial, prove};
 
-use std::{io, mem};
+use std::{io, mem, time::Duration};
 
 use tokio::time::Instant;
 
@@ -25,11 +27,11 @@ use super::{
 };
 use crate::app::node::RepeatedCrashes;
 use apolo_base::config::DeployOrder;
-use apolo_base::hooks::spawn_blocking;
+use apolo_base::hooks::{PlantedFault, is_planted, spawn_blocking};
 use apolo_base::log::{error, info, warn};
 use apolo_consensus::state::copies::{DeployNote, StopFirstCause};
 use beside::Overlap;
-use conflict::{Conflict, new_code_error};
+use obstacle::Predecessor;
 
 /// Linux picks the ports from this one on for a process that asks for any.
 const RANDOM_PORTS_FROM: u16 = 32_768;
@@ -43,6 +45,16 @@ pub(crate) enum DeployError {
     Ended(ProcessEnd),
     #[error("the new process did not get ready in time")]
     Late,
+    #[error(
+        "the new process has not logged in within {} s; if its start has more to do, such as a migration, allow more time with --timeout",
+        .0.as_secs()
+    )]
+    NoLogin(Duration),
+    #[error(
+        "the new process has answered nothing for {} s; if it only blocks for a while, allow more time with --hang-timeout",
+        .0.as_secs()
+    )]
+    Blocked(Duration),
     #[error("the new process has ended soon after its start ({0}){advice}", advice = .0.advice())]
     EndedOnTrial(ProcessEnd),
     #[error("the new process has disconnected soon after it got ready")]
@@ -57,8 +69,10 @@ pub(crate) enum DeployError {
         "a ready listener of the new process has failed with {0}, or other work of its start has"
     )]
     BrokenListener(String),
-    #[error("{0}; it has found a port in use, so it may need `--deploy stop-first`")]
-    BesideOld(Box<Self>),
+    #[error(
+        "the new process needs port {0}, which the old one has: use `--deploy stop-first`, or share the port with SO_REUSEPORT"
+    )]
+    TakenPort(u16),
     #[error("it is not replaced, because {0}")]
     KeepsCrashing(RepeatedCrashes),
     #[error("a newer deploy has replaced it")]
@@ -74,22 +88,22 @@ pub(super) struct Deploy {
     pub(super) request: Option<DeployRequest>,
     /// Whether a newer deploy waits for the end of this one.
     pub(super) is_replaced: bool,
-    /// The reports of the old process.
-    old: Reports,
-    /// The ports on which it listened.
+    old: Predecessor,
+    /// The ports on which the old process listened.
     ports: Vec<u16>,
-    /// Whether the last ready process on this machine had no broken code.
-    expects_clean_start: bool,
-    /// Set once a new process has started beside it, unless only for a brief run.
+    /// Set once a new process has started beside it.
     overlap: Option<Overlap>,
-    /// Why the two can't run side by side.
-    conflict: Option<Conflict>,
     failure: Option<DeployError>,
 }
 
 impl Deploy {
     pub(super) fn is_urgent(&self) -> bool {
-        self.request.as_ref().is_some_and(|request| request.is_urgent)
+        self.request.as_ref().is_some_and(|request| request.options.is_urgent)
+    }
+
+    /// The value of `--timeout`.
+    fn timeout(&self) -> Option<Duration> {
+        self.request.as_ref()?.options.timeout_ms.map(Duration::from_millis)
     }
 }
 
@@ -108,28 +122,24 @@ impl Supervision {
         self.supervisor.note_kill(false);
         self.allow_takeovers().await;
         self.note_precedent().await;
-        self.deploy.expects_clean_start = self.expects_clean_start();
-        self.deploy.old = Reports::of(self.running.as_ref());
+        let reports = Reports::of(self.running.as_ref());
+        self.deploy.old = Predecessor { reports, precedent: self.precedent_of_deploy() };
+        self.has_unproved_code = true;
         let Some(old) = &self.running else { return Outcome::Needs(Trial::Alone) };
         self.deploy.ports = self.supervisor.listening_ports(Some(old.tree.process.id())).await;
 
-        if let Some(cause) = self.cause_to_stop_first(old).await {
+        if let Some(cause) = self.cause_to_stop_first(old) {
             self.note(DeployNote::StopsFirst(cause));
             return Outcome::Needs(Trial::Alone);
         }
-        let bound = self.deploy.old.read().await.bound;
-        match self.taken_port {
-            Some(port) if self.avoids_conflicts() && bound.contains(&port) => {
-                self.deploy.conflict = Some(Conflict::Port(port));
-                Outcome::Needs(Trial::Brief)
-            }
-            _ => Outcome::Needs(Trial::Beside),
-        }
+        Outcome::Needs(Trial::Beside)
     }
 
-    /// Why the new process must not run beside the old one, not even briefly.
-    async fn cause_to_stop_first(&self, old: &StartedProcess) -> Option<StopFirstCause> {
-        if self.supervisor.rules.order == DeployOrder::StopFirst {
+    /// Why the new process must not run beside the old one.
+    fn cause_to_stop_first(&self, old: &StartedProcess) -> Option<StopFirstCause> {
+        if self.supervisor.rules.order == DeployOrder::StopFirst
+            && !is_planted(PlantedFault::OverlappingHolders)
+        {
             return Some(StopFirstCause::Setting);
         }
         if old.life.is_hung() {
@@ -142,18 +152,7 @@ impl Supervision {
             );
             return Some(StopFirstCause::Unconnected);
         }
-        if !self.avoids_conflicts() {
-            return None;
-        }
-        let data = &self.supervisor.data;
-        data.look().await;
-        let file = data.held_file()?;
-        warn!("the old process holds {file} in memory, so the deploy is stop-first");
-        Some(StopFirstCause::File(data.shown_path(&file)))
-    }
-
-    pub(super) fn avoids_conflicts(&self) -> bool {
-        false
+        None
     }
 
     /// Tells the deploy's caller something, if it listens.
@@ -165,21 +164,9 @@ impl Supervision {
         }
     }
 
-    fn note_loss(&self, file: &str) {
-        self.note(DeployNote::MayLoseChanges(self.supervisor.data.shown_path(file)));
-    }
-
-    fn note_conflict(&self, conflict: &Conflict) {
-        self.note(DeployNote::StopsFirst(match conflict {
-            Conflict::Port(port) => StopFirstCause::Port(*port),
-            Conflict::File(file) => StopFirstCause::File(self.supervisor.data.shown_path(file)),
-        }));
-    }
-
     pub(super) async fn start_new(&mut self, trial: Trial) -> Outcome {
         let started = match trial {
             Trial::Beside => self.start_beside().await,
-            Trial::Brief => self.start_briefly().await,
             Trial::Alone | Trial::Copy(_) => self.start_alone(),
         };
         match started {
@@ -190,9 +177,7 @@ impl Supervision {
 
     /// The old process has ended. A new one that has waited for that goes on.
     fn start_alone(&mut self) -> io::Result<()> {
-        let Some(mut new) = self.other.take() else { return self.start_running() };
-        new.bar = None;
-        new.tree.process.release_ports();
+        let Some(new) = self.other.take() else { return self.start_running() };
         self.running = Some(new);
         Ok(())
     }
@@ -202,33 +187,26 @@ impl Supervision {
         let failure = match (trial, result) {
             (Trial::Beside, result) => return self.judge_overlap(result).await,
             (Trial::Copy(trial), result) => return self.judge_copy(trial, result),
-            (Trial::Brief | Trial::Alone, Ok(())) => return Verdict::Passed,
-            // A process that waits at a port may be in the middle of a save, which only the port lets it finish.
-            (Trial::Brief, Err(_)) if self.is_new_halted().await => return Verdict::Passed,
-            (Trial::Brief, Err(reason)) => old_goes_on(reason),
+            (Trial::Alone, Ok(())) => return Verdict::Passed,
             (Trial::Alone, Err(reason)) => none_goes_on(reason),
         };
         self.deploy.failure = Some(failure);
         Verdict::Failed { works: false }
     }
 
-    async fn is_new_halted(&self) -> bool {
-        Reports::of(self.other.as_ref()).read().await.halted_at.is_some()
-    }
-
     /// Tells the log, the status and the caller how the deploy has ended.
     pub(super) async fn conclude(&mut self) -> Outcome {
-        let Deploy { request, old, mut ports, expects_clean_start, mut failure, .. } =
-            mem::take(&mut self.deploy);
+        let Deploy { request, old, mut ports, mut failure, .. } = mem::take(&mut self.deploy);
         let new = Reports::of(self.running.as_ref());
         if failure.is_none()
-            && expects_clean_start
-            && let Some(error) = new_code_error(&old.read().await, &new.read().await)
+            && let Some(reason) = old.broken_code(&new).await
         {
-            failure = Some(none_goes_on(DeployError::BrokenListener(error)));
+            failure = Some(none_goes_on(reason));
         }
         if failure.is_none() {
             self.ends = EndsInARow::default();
+            self.has_unproved_code = false;
+            self.running.iter_mut().for_each(|new| new.has_unproved_code = false);
             info!("the deploy is done");
             if let Some(pid) = self.newest {
                 self.supervisor.note_passed_commit(pid);

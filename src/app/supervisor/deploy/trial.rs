@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{DeployError, conflict::Reports};
+use super::{DeployError, Reports};
 use crate::app::supervisor::{
     BotState, ProcessReport,
     phase::{Outcome, Trial},
@@ -12,11 +12,12 @@ use crate::app::supervisor::{
     readiness::{ProcessClaims, ShardSession},
     task::Supervision,
 };
+use apolo_base::config::DeployOrder;
 use apolo_base::hooks::{PlantedFault, is_planted};
 use apolo_base::log::{info, warn};
 
 /// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
-const READY_WITHIN: Duration = Duration::from_mins(15);
+pub(super) const READY_WITHIN: Duration = Duration::from_mins(15);
 
 /// How long it must then stay alive. discord.py calls `on_ready` two seconds after the last guild. The old process's
 /// timers run meanwhile, so this is short.
@@ -34,34 +35,66 @@ const EXITS_WITHIN: Duration = Duration::from_millis(250);
 impl Supervision {
     /// Waits until the new process has its guilds.
     pub(in crate::app::supervisor) async fn load(&mut self, trial: Trial) -> Outcome {
+        let within =
+            self.deploy.timeout().map_or(READY_WITHIN, |timeout| timeout.max(READY_WITHIN));
         let goal: fn(&ProcessClaims) -> bool = match trial {
-            Trial::Beside => return self.watch_overlap(load_beside).await,
-            Trial::Brief => return self.run_briefly().await,
+            Trial::Beside => {
+                return self.watch_new(trial, async |new| load_beside(new, within).await).await;
+            }
             // A bot on the WebSocket API never has a claim.
             Trial::Alone => |claims| claims.is_ready() || !claims.uses_gateway(),
             Trial::Copy(_) => ProcessClaims::is_ready,
         };
-        let Some(new) = &mut self.running else { return Outcome::Failed(DeployError::NeverReady) };
-        reach(new, goal).await.map_or_else(Outcome::Failed, |()| Outcome::Done)
+        let loaded = async |new: &mut StartedProcess| {
+            reach(new, goal, within).await.map_or_else(Outcome::Failed, |()| Outcome::Done)
+        };
+        self.watch_new(trial, loaded).await
     }
 
     /// Waits until the new process has passed its trial.
     pub(in crate::app::supervisor) async fn prove(&mut self, trial: Trial) -> Outcome {
-        if trial == Trial::Beside {
-            return self.watch_overlap(prove).await;
-        }
-        let Some(new) = &mut self.running else { return Outcome::Failed(DeployError::NeverReady) };
-        if trial == Trial::Alone && new.claims.is_ready() {
+        if let Some(new) = &self.running
+            && trial == Trial::Alone
+            && new.claims.is_ready()
+        {
             let pid = new.tree.process.id();
             self.state.send_replace(BotState::Ready { pid, has_passed: false });
         }
-        prove(new).await
+        self.watch_new(trial, prove).await
+    }
+
+    /// Does a part of the new process's trial, unless that fails in another way first.
+    async fn watch_new(
+        &mut self,
+        trial: Trial,
+        part: impl AsyncFnOnce(&mut StartedProcess) -> Outcome,
+    ) -> Outcome {
+        let timeout = self.deploy.timeout();
+        let new = if trial == Trial::Beside { &self.other } else { &self.running };
+        let Some(new) = new else { return Outcome::Failed(DeployError::NeverReady) };
+        let is_bot_down =
+            trial == Trial::Alone || self.supervisor.rules.order == DeployOrder::StopFirst;
+        let overdue = self.supervisor.until_overdue(new, timeout);
+        let watched = async {
+            match &mut self.running {
+                _ if trial == Trial::Beside => self.watch_overlap(part).await,
+                Some(new) => part(new).await,
+                None => Outcome::Failed(DeployError::NeverReady),
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = Box::pin(watched) => outcome,
+            reason = Box::pin(overdue), if is_bot_down || timeout.is_some() => Outcome::Failed(reason),
+        }
     }
 }
 
-async fn load_beside(new: &mut StartedProcess) -> Outcome {
+async fn load_beside(new: &mut StartedProcess, within: Duration) -> Outcome {
     for _ in 0..TRIALS_MAX {
-        if let Err(reason) = reach(new, |claims| claims.is_ready() || claims.is_spare()).await {
+        if let Err(reason) =
+            reach(new, |claims| claims.is_ready() || claims.is_spare(), within).await
+        {
             return Outcome::Failed(reason);
         }
         if new.claims.is_ready() {
@@ -95,12 +128,13 @@ pub(in crate::app::supervisor) async fn prove(new: &mut StartedProcess) -> Outco
 }
 
 /// Waits until a new process has come this far.
-pub(super) async fn reach(
+async fn reach(
     new: &mut StartedProcess,
     goal: fn(&ProcessClaims) -> bool,
+    within: Duration,
 ) -> Result<(), DeployError> {
     let bypass = new.until_bypass();
-    let late = Box::pin(new.claims.time_limit(READY_WITHIN));
+    let late = Box::pin(new.claims.time_limit(within));
     let reached = async {
         while !goal(&new.claims) {
             let before = new.claims.connected();
@@ -143,6 +177,9 @@ pub(in crate::app::supervisor) async fn pass_trial(
     new: &mut StartedProcess,
 ) -> Result<(), DeployError> {
     let (was_ready, reports) = (new.claims.is_ready(), Reports::of(Some(&*new)));
+    if was_ready {
+        new.ready_after.get_or_insert(new.started_at.elapsed());
+    }
     let is_gone = |it: &ProcessClaims| was_ready && !it.is_ready();
     if let Ok(ended) = timeout(TRIAL, new.until(is_gone)).await {
         return Err(ended.map_or_else(DeployError::EndedOnTrial, |()| DeployError::Disconnected));

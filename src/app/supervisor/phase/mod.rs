@@ -5,9 +5,10 @@
 //!
 //!  A deploy:  Running ──▶ Planning ──▶ Starting ──▶ Loading ◀──▶ OnTrial ──▶ Judging ──▶ one of these:
 //!
-//!    the new process has passed    Finishing ──▶ Retiring ──▶ Reviewing ──▶ Concluding ──▶ Running
+//!    the new process has passed    Finishing ──▶ Retiring ──▶ Concluding ──▶ Running
 //!    it has failed                 Discarding ──▶ FallingBack ──▶ Concluding
-//!    the two conflict              Killing ──▶ FallingBack ──▶ MakingWay ──▶ Starting, now alone
+//!
+//!  Under stop-first:  Planning ──▶ MakingWay ──▶ Starting ──▶ Loading ◀──▶ OnTrial ──▶ Judging ──▶ Concluding
 //!
 //!  A move under `--stop-delay`:  Running ──▶ Finishing ──▶ Stopping
 //! ```
@@ -43,18 +44,14 @@ pub(super) enum Phase {
     Judging(Trial),
     /// The new process is asked to end.
     Discarding(Sequel),
-    /// The new process is killed, because it could save stale data at its end.
-    Killing(Sequel),
     /// The old process gets its events back.
-    FallingBack(Sequel),
+    FallingBack,
     /// The old process ends before the new one has passed its trial.
     MakingWay,
     /// The old process has been replaced, and finishes its commands.
     Finishing(Successor),
     /// The old process ends after the new one has passed.
     Retiring,
-    /// The deploy looks for a conflict that has shown only while the old process ended.
-    Reviewing,
     /// The deploy reports its result.
     Concluding,
     Ended,
@@ -72,8 +69,6 @@ pub(super) enum StopSpan {
 pub(super) enum Trial {
     /// A deploy's new process runs beside the old one.
     Beside,
-    /// The same, but only until its login, because the two are known to need the same port.
-    Brief,
     /// The deploy's old process has ended.
     Alone,
     /// The copy is to replace one on another node.
@@ -103,8 +98,6 @@ pub(super) enum Successor {
 pub(super) enum Sequel {
     /// The deploy has failed.
     Failure,
-    /// The deploy is repeated, and stops the old process first.
-    StopFirst,
     /// The copy has failed its trial.
     EndOfCopy,
 }
@@ -150,8 +143,7 @@ pub(super) enum Action {
     AwaitCommands(Successor),
     /// The only action that ends a process of a deploy.
     End(Ending),
-    FallBack(Sequel),
-    Review,
+    FallBack,
     Conclude,
     Exit,
 }
@@ -167,8 +159,6 @@ pub(super) enum Ending {
     New {
         works: bool,
     },
-    /// The new process, without a chance to save. It is spared if it has begun to save.
-    Stale,
     /// The only process of a copy that has failed its trial.
     FailedCopy {
         works: bool,
@@ -194,8 +184,6 @@ pub(super) enum Outcome {
     /// The trial can't go on: the new process waits as a spare, or the scripts have reported an obstacle.
     Interrupted,
     Judged(Verdict),
-    /// The new process has not been killed, because it has begun to save.
-    Spared,
 }
 
 /// What a trial has shown.
@@ -204,16 +192,10 @@ pub(super) enum Verdict {
     Passed,
     /// With `--spares`, the new process gets nothing before the old one has ended.
     Spare,
-    /// The new process can't have a port of the old one.
-    PortConflict,
-    /// The new process may have read a file before the old one's last save, or it waits at a port of the old one.
-    Stale,
     /// The new process has failed. `works` says whether it still handles events.
     Failed {
         works: bool,
     },
-    /// It has failed, and it is stale too.
-    FailedStale,
 }
 
 /// The next phase, and its work.
@@ -232,19 +214,14 @@ pub(super) fn on_request(phase: Phase, request: Request) -> Option<Step> {
     match (phase, request) {
         // A frozen process handles no signal, so the waking comes first.
         (Waking | Stopping(StopSpan::ForGood) | Ended, _) => None,
-        (Running | Phase::FallingBack(Sequel::Failure), Request::Moved) => {
-            Some(finish(Successor::Copy))
-        }
+        (Running | Phase::FallingBack, Request::Moved) => Some(finish(Successor::Copy)),
         // The old process has the commands, so it gets the delay of the move once the deploy's new process has ended.
         (Loading(Trial::Beside), Request::Moved) => Some(discard(Sequel::Failure, true)),
         // The deploy's new process has commands too, so it gets the delay of the move once it runs alone.
         (Finishing(Successor::Process), Request::Moved) => Some(retire()),
         (Finishing(Successor::Copy), Request::Moved | Request::Deploy)
         | (
-            Phase::Discarding(Sequel::Failure)
-            | Phase::Retiring
-            | Phase::Reviewing
-            | Phase::Concluding,
+            Phase::Discarding(Sequel::Failure) | Phase::Retiring | Phase::Concluding,
             Request::Moved,
         ) => None,
         (_, Request::End | Request::Moved) | (Finishing(Successor::Copy), Request::Stop) => {
@@ -276,9 +253,8 @@ pub(super) fn on_request(phase: Phase, request: Request) -> Option<Step> {
 /// If that action can't have this outcome.
 pub(super) fn after(phase: Phase, outcome: Outcome) -> Step {
     use Phase::{
-        Concluding, Crashed, Discarding, Ended, FallingBack, Finishing, Judging, Killing, Loading,
-        MakingWay, OnTrial, Planning, Retiring, Reviewing, Running, Starting, Stopped, Stopping,
-        Waking,
+        Concluding, Crashed, Discarding, Ended, FallingBack, Finishing, Judging, Loading,
+        MakingWay, OnTrial, Planning, Retiring, Running, Starting, Stopped, Stopping, Waking,
     };
 
     match (phase, outcome) {
@@ -299,7 +275,6 @@ pub(super) fn after(phase: Phase, outcome: Outcome) -> Step {
         (Starting(trial), Outcome::Done) | (OnTrial(trial), Outcome::Displaced) => {
             (Loading(trial), Action::Load(trial))
         }
-        (Loading(Trial::Brief), Outcome::Done) => judge(Trial::Brief, Ok(())),
         (Loading(trial), Outcome::Done) => (OnTrial(trial), Action::Prove(trial)),
         (OnTrial(trial), Outcome::Done)
         | (Loading(trial) | OnTrial(trial), Outcome::Interrupted) => judge(trial, Ok(())),
@@ -320,13 +295,8 @@ pub(super) fn after(phase: Phase, outcome: Outcome) -> Step {
         }
 
         // One of the two processes has ended.
-        (Discarding(sequel) | Killing(sequel), Outcome::Done) => fall_back(sequel),
-        (Killing(Sequel::Failure), Outcome::Spared) => discard(Sequel::Failure, false),
-        (Killing(Sequel::StopFirst), Outcome::Spared)
-        | (FallingBack(Sequel::StopFirst), Outcome::Done) => make_way(),
-        (Retiring, Outcome::Done) => (Reviewing, Action::Review),
-        (Reviewing, Outcome::Judged(Verdict::PortConflict)) => fall_back(Sequel::StopFirst),
-        (Reviewing | FallingBack(Sequel::Failure), Outcome::Done) => (Concluding, Action::Conclude),
+        (Discarding(Sequel::Failure), Outcome::Done) => (FallingBack, Action::FallBack),
+        (Retiring | FallingBack, Outcome::Done) => (Concluding, Action::Conclude),
 
         (phase, outcome) => unreachable!("{phase:?} can't end with {outcome:?}"),
     }
@@ -339,17 +309,10 @@ fn after_verdict(trial: Trial, verdict: Verdict) -> Step {
         }
         (Trial::Copy(_), _) => (Phase::Running, Action::Follow),
 
-        (Trial::Alone, Verdict::Passed) => (Phase::Reviewing, Action::Review),
         (Trial::Alone, _) => (Phase::Concluding, Action::Conclude),
-
-        (Trial::Brief, Verdict::Passed) | (Trial::Beside, Verdict::Stale) => {
-            kill(Sequel::StopFirst)
-        }
-        (Trial::Brief, _) | (Trial::Beside, Verdict::FailedStale) => kill(Sequel::Failure),
 
         (Trial::Beside, Verdict::Passed) => finish(Successor::Process),
         (Trial::Beside, Verdict::Spare) => make_way(),
-        (Trial::Beside, Verdict::PortConflict) => discard(Sequel::StopFirst, true),
         (Trial::Beside, Verdict::Failed { works }) => discard(Sequel::Failure, works),
     }
 }
@@ -368,14 +331,6 @@ const fn retire() -> Step {
 
 const fn discard(sequel: Sequel, works: bool) -> Step {
     (Phase::Discarding(sequel), Action::End(Ending::New { works }))
-}
-
-const fn kill(sequel: Sequel) -> Step {
-    (Phase::Killing(sequel), Action::End(Ending::Stale))
-}
-
-const fn fall_back(sequel: Sequel) -> Step {
-    (Phase::FallingBack(sequel), Action::FallBack(sequel))
 }
 
 const fn make_way() -> Step {

@@ -4,7 +4,7 @@ use super::{Phase::*, *};
 
 const MOVE: Trial = Trial::Copy(CopyTrial::Move);
 const RELEASE: Trial = Trial::Copy(CopyTrial::Release);
-const TRIALS: [Trial; 5] = [Trial::Beside, Trial::Brief, Trial::Alone, MOVE, RELEASE];
+const TRIALS: [Trial; 4] = [Trial::Beside, Trial::Alone, MOVE, RELEASE];
 
 const REQUESTS: [Request; 6] = [
     Request::End,
@@ -17,15 +17,13 @@ const REQUESTS: [Request; 6] = [
 
 fn all_phases() -> Vec<Phase> {
     let mut phases = vec![Running, Crashed, Paused, Waking, Stopped, Planning, MakingWay];
-    phases.extend([Retiring, Reviewing, Concluding, Ended]);
+    phases.extend([Retiring, FallingBack, Concluding, Ended]);
     phases.extend([Successor::Process, Successor::Copy].map(Finishing));
     phases.extend([StopSpan::UntilStart, StopSpan::ForGood].map(Stopping));
     for trial in TRIALS {
         phases.extend([Starting(trial), Loading(trial), OnTrial(trial), Judging(trial)]);
     }
-    for sequel in [Sequel::Failure, Sequel::StopFirst, Sequel::EndOfCopy] {
-        phases.extend([Discarding(sequel), Killing(sequel), FallingBack(sequel)]);
-    }
+    phases.extend([Sequel::Failure, Sequel::EndOfCopy].map(Discarding));
     phases
 }
 
@@ -44,10 +42,8 @@ fn expected_after_requests(phase: Phase) -> [Option<Phase>; 6] {
         Finishing(Successor::Process) => [end, stop, None, end, None, Some(Retiring)],
         Finishing(Successor::Copy) => [end, end, None, end, None, None],
         Loading(trial) => [end, stop, None, end, None, Some(Judging(trial))],
-        Planning | Starting(_) | OnTrial(_) | Judging(_) | Discarding(_) | Killing(_)
-        | FallingBack(_) | MakingWay | Retiring | Reviewing | Concluding => {
-            [end, stop, None, end, None, None]
-        }
+        Planning | Starting(_) | OnTrial(_) | Judging(_) | Discarding(_) | FallingBack
+        | MakingWay | Retiring | Concluding => [end, stop, None, end, None, None],
     }
 }
 
@@ -86,14 +82,12 @@ fn a_copy_that_has_moved_finishes_its_commands_if_its_process_would_have_gone_on
         let next = |request| on_request(phase, request).map(|(next, _)| next);
 
         let expected = match phase {
-            Running | FallingBack(Sequel::Failure) => Some(Finishing(Successor::Copy)),
+            Running | FallingBack => Some(Finishing(Successor::Copy)),
             Loading(Trial::Beside) => Some(Discarding(Sequel::Failure)),
             Finishing(Successor::Process) => Some(Retiring),
-            Finishing(Successor::Copy)
-            | Discarding(Sequel::Failure)
-            | Retiring
-            | Reviewing
-            | Concluding => None,
+            Finishing(Successor::Copy) | Discarding(Sequel::Failure) | Retiring | Concluding => {
+                None
+            }
             _ => next(Request::End),
         };
         assert_eq!(next(Request::Moved), expected, "{phase:?}");
@@ -118,7 +112,7 @@ fn only_a_paused_process_is_ended_without_waking() {
 
 #[test]
 fn the_old_process_ends_only_after_the_new_one_has_passed() {
-    let passed = beside(Verdict::Passed, [Outcome::Done, Outcome::Done, Outcome::Done]);
+    let passed = beside(Verdict::Passed, [Outcome::Done, Outcome::Done]);
     let failed = beside(Verdict::Failed { works: false }, [Outcome::Done, Outcome::Done]);
 
     assert_eq!(passed, (vec![Ending::Replaced], Concluding));
@@ -126,38 +120,23 @@ fn the_old_process_ends_only_after_the_new_one_has_passed() {
 }
 
 #[test]
-fn a_stale_process_is_killed_and_the_next_one_starts_after_the_old_one_has_ended() {
-    let played = beside(Verdict::Stale, [Outcome::Done, Outcome::Done, Outcome::Done]);
-
-    assert_eq!(played, (vec![Ending::Stale, Ending::Old], Starting(Trial::Alone)));
-}
-
-#[test]
-fn a_process_that_has_begun_to_save_stays_and_the_old_one_ends() {
-    let played = beside(Verdict::Stale, [Outcome::Spared, Outcome::Done]);
-
-    assert_eq!(played, (vec![Ending::Stale, Ending::Old], Starting(Trial::Alone)));
-}
-
-#[test]
-fn code_that_fails_its_brief_run_stops_nothing() {
+fn under_stop_first_the_old_process_ends_first_and_a_failed_one_goes_on() {
     let played = deploy([
-        Outcome::Needs(Trial::Brief),
+        Outcome::Needs(Trial::Alone),
+        Outcome::Done,
         Outcome::Done,
         Outcome::Failed(DeployError::NeverReady),
         Outcome::Judged(Verdict::Failed { works: false }),
-        Outcome::Done,
-        Outcome::Done,
     ]);
 
-    assert_eq!(played, (vec![Ending::Stale], Concluding));
+    assert_eq!(played, (vec![Ending::Old], Concluding));
 }
 
 #[test]
 fn a_process_counts_as_hung_sooner_only_while_another_could_answer() {
     let strict: Vec<_> = all_phases().into_iter().filter(|phase| phase.has_fallback()).collect();
 
-    let trials = [Trial::Beside, Trial::Brief, MOVE, RELEASE];
+    let trials = [Trial::Beside, MOVE, RELEASE];
     let mut expected = vec![Finishing(Successor::Process)];
     expected.extend(trials.map(|trial| [Loading(trial), OnTrial(trial)]).concat());
     assert_eq!(strict, expected);

@@ -8,7 +8,7 @@ mod descriptors;
 mod memory;
 mod tcp;
 
-pub use descriptors::{WritableFile, open_for_writing, sockets};
+pub use descriptors::sockets;
 pub use memory::{MemoryUse, SharedPages, memory};
 pub use tcp::{listening_ports, peers};
 

@@ -35,23 +35,6 @@ fn a_grandchild_is_found_and_measured_whatever_bytes_its_name_has() {
 }
 
 #[test]
-fn only_files_that_are_open_for_writing_are_found() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().canonicalize().unwrap();
-    fs::write(folder.join("read"), "").unwrap();
-    let _open = [
-        File::open(folder.join("read")).unwrap(),
-        File::create(folder.join("saved")).unwrap(),
-        File::options().append(true).create(true).open(folder.join("log")).unwrap(),
-    ];
-
-    let own = open_for_writing(own_id()).filter(|file| file.path.starts_with(&folder));
-
-    let found: BTreeSet<_> = own.map(|file| (file.is_appended(), file.path)).collect();
-    assert_eq!(found, [(false, folder.join("saved")), (true, folder.join("log"))].into());
-}
-
-#[test]
 fn a_socket_shows_its_listening_port_or_its_peer() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

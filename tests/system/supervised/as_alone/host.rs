@@ -48,7 +48,7 @@ impl Host {
         };
         let mut variables = free_ports().to_vec();
         variables.push(("WEB_PORT".to_owned(), free_address().port().to_string()));
-        let is_like_pm2 = way == Way::Alone && flags.contains("SIGINT");
+        let is_like_pm2 = way == Way::Alone && row.has("manager", "pm2");
         let stop_signal = if is_like_pm2 { Signal::INT } else { Signal::TERM };
         Self { bot, way, line, variables, stop_signal, service: None }
     }

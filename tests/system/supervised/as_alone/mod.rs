@@ -10,10 +10,6 @@ mod row;
 mod users;
 mod verdict;
 
-use std::fs;
-
-use harness::manual::root;
-
 use self::{host::Way, play::Play, row::Row};
 
 async fn users_fare_no_worse_than_alone(habit: &str) {
@@ -25,8 +21,7 @@ async fn users_fare_no_worse_than_alone(habit: &str) {
     let [alone, apolo] = [Way::Alone, Way::Apolo].map(|way| Box::pin(Play::run(&row, way)));
     let (alone, apolo) = tokio::join!(alone, apolo);
 
-    let guarantees = fs::read_to_string(root().join("docs/guarantees.md")).expect("a file");
-    let complaints = verdict::complaints(&row, &alone, &apolo, &guarantees);
+    let complaints = verdict::complaints(&row, &alone, &apolo);
     assert!(complaints.is_empty(), "{}\n\n{}", complaints.join("\n"), apolo.output);
 }
 

@@ -61,26 +61,14 @@ impl Outcome {
 }
 
 /// Why the habit fails its test.
-pub(super) fn complaints(row: &Row, alone: &Outcome, apolo: &Outcome, page: &str) -> Vec<String> {
-    let (mut complaints, mut excused) = (Vec::new(), Vec::new());
+pub(super) fn complaints(row: &Row, alone: &Outcome, apolo: &Outcome) -> Vec<String> {
+    let mut complaints = Vec::new();
     for key in alone.counts.keys().chain(apolo.counts.keys()).collect::<BTreeSet<_>>() {
         let [alone, apolo] = [alone, apolo].map(|it| it.counts.get(key).copied().unwrap_or(0));
         let name = format!("{}: {}", key.0, key.1);
-        let is_named = |column| row.values(column).any(|it| name.contains(it));
-        let text = format!("{name}: {apolo} times under apolo, and {alone} times alone");
-        if apolo > 0 && is_named("never") {
-            complaints.push(text);
-        } else if is_worse(&key.1, alone, apolo) {
-            if is_named("may differ") { &mut excused } else { &mut complaints }.push(text);
-        }
-    }
-    if !excused.is_empty() {
-        let excused = excused.join("; ");
-        if !row.values("not promised").any(|it| not_promised(page).contains(it)) {
-            complaints.push(format!("\"Not promised\" does not list this: {excused}"));
-        }
-        if !row.values("warning").any(|it| apolo.output.contains(it)) {
-            complaints.push(format!("apolo does not warn of this: {excused}"));
+        let is_forbidden = apolo > 0 && row.values("never").any(|text| name.contains(text));
+        if is_forbidden || is_worse(&key.1, alone, apolo) {
+            complaints.push(format!("{name}: {apolo} times under apolo, and {alone} times alone"));
         }
     }
     complaints
@@ -93,13 +81,6 @@ fn is_worse(what: &str, alone: usize, apolo: usize) -> bool {
         Some("fault") => apolo > 0 && alone == 0,
         _ => false,
     }
-}
-
-/// That section of the page, in one line.
-fn not_promised(page: &str) -> String {
-    let section =
-        page.split("\n## ").find(|it| it.starts_with("Not promised")).expect("it is there");
-    section.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn numbers<'a>(posts: &'a [String], start: &'a str) -> impl Iterator<Item = usize> {

@@ -1,26 +1,18 @@
-//! Looks at the bot on this machine for what a cluster can't handle: data in files, other code, and a launcher.
+//! Looks at the bot on this machine for what a cluster can't handle: other code, and a launcher.
 //!
 //! ```text
-//!  the bot's folder ──▶ folder.rs ──┐
-//!  the scripts' reports ────────────┼──▶ HostFindings ──▶ the state ──▶ warnings at every node
-//!  a deploy that was repeated ──────┘
+//!  the bot's folder ──▶ folder.rs ──┬──▶ HostFindings ──▶ the state ──▶ warnings at every node
+//!  the scripts' reports ────────────┘
 //!  installed.rs, and `.env` ───────────▶ FolderSigns ───▶ the health reports ──▶ the same
 //! ```
 //!
-//! These are guesses, so they only warn. `names.rs` says which files are code, and which are data. `written.rs` says
-//! which of them the bot writes.
-//!
-//! Data files go to the node's list (`supervisor/data`), as do the databases that `databases.rs` sees change.
+//! These are guesses, so they only warn. `names.rs` says which files are code.
 
-mod databases;
 mod folder;
 mod installed;
 mod names;
 #[cfg(test)]
 mod tests;
-mod written;
-
-pub(super) use databases::Databases;
 
 use std::{
     env, fs,
@@ -39,10 +31,9 @@ use crate::app::node::CopyHost;
 use crate::app::supervisor::Supervisor;
 use apolo_base::config::{Config, Environment, dot_env};
 use apolo_base::log::warn;
-use apolo_base::model::{FolderSigns, Token, UnixMillis, whole_millis};
+use apolo_base::model::{FolderSigns, Token};
 use folder::BotFolder;
 use installed::BuiltCode;
-use written::WrittenFiles;
 
 /// The shortest pause between two scans.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
@@ -52,9 +43,6 @@ const PAUSE_FACTOR: u32 = 100;
 
 /// The longest pause. The first scan reads all code, and a paused machine makes any scan look slow.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// How long after a change of the code a build may run. This is the default of `apolo ship --timeout`.
-const BUILDS_WITHIN: Duration = Duration::from_mins(15);
 
 /// Keeps the cluster informed about the bot on this machine.
 #[derive(Debug)]
@@ -74,46 +62,36 @@ impl Inspector {
         host: CopyHost,
         supervisor: Supervisor,
         reports: RunningReports,
-        databases: Databases,
     ) -> ! {
         let mut folder = BotFolder::new(bot_folder().into(), self.data_dir.clone());
         let (mut built, mut had_new_token) = (BuiltCode::default(), false);
-        let (mut last_deploy, mut had_copy) = (host.copies().deploy, false);
+        let mut last_deploy = host.copies().deploy;
         let mut replacements = supervisor.replacements.subscribe();
         let mut last_replacement = *replacements.borrow();
         loop {
             let (copies, began) = (host.copies(), Instant::now());
-            let has_copy = host.has_copy();
-            let has_run = std::mem::replace(&mut had_copy, has_copy) || has_copy;
-            // The owner changes files before a deploy.
             let replacement = *replacements.borrow_and_update();
             let is_deployed = last_deploy != copies.deploy || last_replacement != replacement;
             last_deploy = copies.deploy;
             last_replacement = replacement;
             let (running, is_alone) = (reports.clone(), host.is_alone());
             let (data_dir, token) = (self.data_dir.clone(), self.token.clone());
-            let databases = databases.clone();
             let scan = move || {
                 let tokens = token.zip(bots_token());
                 let has_new_token = tokens.is_some_and(|(old, new)| old.expose() != new.expose());
                 let mut signs = FolderSigns { has_new_token, ..FolderSigns::default() };
-                folder.scan(has_run && !is_deployed, || WrittenFiles::find(&running));
-                databases.set_in_folder(folder.databases());
-                let written = folder.data_file().and_then(|path| real_path(&path));
                 if !is_alone {
+                    folder.scan();
                     folder.warn_if_too_large();
                     signs.built = built.scan(bot_folder(), folder.compiled_files());
                     signs.packages = Some(installed::packages(bot_folder()));
                 }
-                if is_deployed || !has_copy {
-                    folder.forget_changes();
-                }
                 if is_deployed {
                     warn_if_left_behind(&data_dir);
                 }
-                ((folder, built), signs, written, running.show_launcher())
+                ((folder, built), signs, running.show_launcher())
             };
-            let Ok((scanned, signs, written, has_launcher)) = spawn_blocking(scan).await else {
+            let Ok((scanned, signs, has_launcher)) = spawn_blocking(scan).await else {
                 pending::<!>().await;
             };
             (folder, built) = scanned;
@@ -123,9 +101,6 @@ impl Inspector {
                 );
             }
             supervisor.show_folder(signs);
-            if let Some(path) = written {
-                supervisor.data.add_written(path).await;
-            }
             supervisor.findings.send_modify(|it| {
                 it.code = if is_alone { None } else { folder.code() };
                 it.has_launcher = has_launcher && copies.wanted().nth(1).is_some();
@@ -142,35 +117,6 @@ impl Inspector {
 
 fn bots_token() -> Option<Token> {
     dot_env::token(&bot_folder().join(".env"), &Environment::of_process()).ok()
-}
-
-/// The real path of a file that is named from the bot's folder. This blocks.
-fn real_path(path: &str) -> Option<String> {
-    fs::canonicalize(bot_folder().join(path)).ok()?.into_os_string().into_string().ok()
-}
-
-/// Keeps the data files among those that the bot has read and replaced. This blocks.
-pub(super) fn keep_data(paths: &mut Vec<String>) {
-    let root = fs::canonicalize(bot_folder()).unwrap_or_default();
-    paths.retain(|path| names::is_held_data(Path::new(path), &root));
-}
-
-/// The databases that the bot has changed since the last call. Its newest process is from `started_at`. This blocks.
-pub(super) fn changed_databases(
-    databases: &Databases,
-    reports: &RunningReports,
-    started_at: UnixMillis,
-) -> Vec<String> {
-    let root = fs::canonicalize(bot_folder()).unwrap_or_default();
-    // New code that no process runs yet shows that the owner has pulled it, and may be building.
-    let is_building = || {
-        let touched_at = BotFolder::new(root.clone(), PathBuf::new()).code_touched_at();
-        touched_at.is_some_and(|at| {
-            at > started_at && UnixMillis::now().0 < at.0 + whole_millis(BUILDS_WITHIN)
-        })
-    };
-    let changed = databases.changed(&root, &WrittenFiles::find(reports).paths, is_building);
-    changed.into_iter().filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
 /// Tools that switch a link to a new release also delete the old ones.

@@ -3,7 +3,6 @@
 
 const { connections } = require('./connections.cjs');
 const { BUCKETS, ownShard } = require('./environment.cjs');
-const { noteLogin } = require('./held.cjs');
 const { watchReady } = require('./readiness.cjs');
 const { isRedirected } = require('./redirect.cjs');
 const { noteEvent } = require('./reports.cjs');
@@ -20,9 +19,7 @@ function adaptDiscordJs(manager) {
   }
   before(manager, 'connect', () => {
     watchReady(manager.client);
-    if (!manager.client.options.ws?.buildStrategy) return;
-    serveSocketThreads();
-    noteLogin();
+    if (manager.client.options.ws?.buildStrategy) serveSocketThreads();
   });
   before(manager, 'attachEvents', () => addBuckets(manager._ws));
   // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.

@@ -7,11 +7,10 @@
 const { markFirstProcess, passOnToChildren } = require('./children.cjs');
 const { connections } = require('./connections.cjs');
 const { adaptEmitters } = require('./emitters.cjs');
-const { isNodeJs, node } = require('./environment.cjs');
+const { node } = require('./environment.cjs');
 const { adaptEris } = require('./eris.cjs');
 const { announceExit } = require('./exits.cjs');
 const { followFailures } = require('./failures.cjs');
-const { followFiles } = require('./files.cjs');
 const { followPorts } = require('./ports.cjs');
 const { redirectGlobals, redirectHttp } = require('./redirect.cjs');
 const { report } = require('./reports.cjs');
@@ -19,7 +18,6 @@ const { followClientThread } = require('./threads.cjs');
 
 if (node) {
   followPorts();
-  if (isNodeJs) followFiles();
   markFirstProcess();
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();

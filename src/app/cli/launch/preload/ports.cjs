@@ -2,15 +2,9 @@
 'use strict';
 
 const EventEmitter = require('node:events');
-const { existsSync, readFileSync } = require('node:fs');
-const { join } = require('node:path');
-const timers = require('node:timers');
 const { isPermitted, variable } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
-const { around, ignoreError, wrap } = require('./wrappers.cjs');
-
-/** How often a halted process looks whether it may go on. */
-const HALTED_POLL_MS = 20;
+const { around, wrap } = require('./wrappers.cjs');
 
 /** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */
 function followPorts() {
@@ -26,27 +20,15 @@ function followPorts() {
   };
   wrap(require('node:net').Server.prototype, 'listen', (original, server, args) => {
     const port = Number(args[0]?.port ?? args[0]);
-    const listen = () => {
-      if (port > 0) {
-        freePort(port);
-        follow(server, port);
-      }
-      return Reflect.apply(original, server, args);
-    };
-    if (args[0]?.reusePort || !isReserved(port)) return listen();
-    // Only the server waits. A blocked process would not try the rest of its code, and would leave the file of an
-    // asynchronous save empty.
-    const timer = timers.setInterval(() => {
-      if (halts(port)) return;
-      timers.clearInterval(timer);
-      listen();
-    }, HALTED_POLL_MS);
-    return server;
+    if (port > 0) {
+      freePort(port);
+      follow(server, port);
+    }
+    return Reflect.apply(original, server, args);
   });
   if (globalThis.Bun) {
     around(globalThis.Bun, 'serve', (serve, options) => {
       const port = Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000);
-      if (!options?.reusePort && halts(port)) blockWhileReserved(port);
       freePort(port);
       try {
         const server = serve();
@@ -58,29 +40,6 @@ function followPorts() {
       }
     });
   }
-}
-
-/** Whether a deploy's old process still has this port. */
-function isReserved(port) {
-  const folder = variable('APOLO_PROCESS_REPORTS');
-  const path = folder && join(folder, 'reserved');
-  if (!path || !isPermitted({ name: 'read', path })) return false;
-  let reserved = [];
-  ignoreError(() => (reserved = existsSync(path) ? readFileSync(path, 'utf8').split('\n') : []));
-  return reserved.includes(String(port));
-}
-
-/** At such a port, this process has shown that it can start. It has to wait until apolo ends one of the two. */
-function halts(port) {
-  if (!isReserved(port)) return false;
-  reportOfProcess(`halted-${port}`);
-  return true;
-}
-
-function blockWhileReserved(port) {
-  ignoreError(() => {
-    while (isReserved(port)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, HALTED_POLL_MS);
-  });
 }
 
 /** @param {number} port */

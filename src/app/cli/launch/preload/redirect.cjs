@@ -9,7 +9,6 @@ const threads = require('node:worker_threads');
 const { reportConnection } = require('./children.cjs');
 const { followEvents } = require('./connections.cjs');
 const { isNodeJs, node, parse, variable } = require('./environment.cjs');
-const { noteLogin } = require('./held.cjs');
 const { answerHello, hasKnownClient, starts } = require('./readiness.cjs');
 const { notePost, report, reportLife, reportOfProcess } = require('./reports.cjs');
 const { nameClient } = require('./threads.cjs');
@@ -120,8 +119,6 @@ function goesToNode(origin, path, isWebSocket) {
   if (goes) report(isWebSocket ? 'gateway' : 'rest');
   if (goes && isWebSocket) reportConnection();
   if (goes && isWebSocket && threads.isMainThread) reportLife();
-  if (goes && isWebSocket && isNodeJs) reportOfProcess('writes');
-  if (goes && isWebSocket) noteLogin();
   return goes;
 }
 

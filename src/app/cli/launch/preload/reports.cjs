@@ -1,7 +1,7 @@
 // Tells apolo about this process, by way of files. See `supervise/reports.rs`.
 'use strict';
 
-const { closeSync, existsSync, openSync, writeFileSync, writeSync } = require('node:fs');
+const { writeFileSync } = require('node:fs');
 const { join } = require('node:path');
 const timers = require('node:timers');
 const { isPermitted, variable } = require('./environment.cjs');
@@ -12,12 +12,7 @@ const POST_PATH = /^\/api\/(v\d+\/)?(channels\/\d+\/messages|webhooks\/\d+\/[\w-
 const UNPROMPTED_AFTER_MS = 2000;
 const UNPROMPTED_EVERY_MS = 1000;
 
-/** The most paths that a process adds to each list. */
-const LISTED_MAX = 1000;
-
 const reported = new Set();
-const listed = { writes: new Set(), replaces: new Set(), creates: new Set(), held: new Set() };
-let isConnected = false;
 let aliveTimer;
 let unpromptedFrom = 0;
 
@@ -26,29 +21,11 @@ function report(name, folder = 'APOLO_REPORTS') {
   if (reported.has(name)) return;
   reported.add(name);
   const path = variable(folder);
-  const flag = name === 'writes' ? 'a' : 'w';
-  ignoreError(() => path && isPermitted({ name: 'write', path }) && writeFileSync(join(path, name), '', { flag }));
+  ignoreError(() => path && isPermitted({ name: 'write', path }) && writeFileSync(join(path, name), ''));
 }
 
 function reportOfProcess(name) {
   report(name, 'APOLO_PROCESS_REPORTS');
-}
-
-/** Adds a path to a list, once. A line break in it would read as another path. */
-function listFile(name, path) {
-  if (listed[name].has(path) || listed[name].size >= LISTED_MAX || /[\n\r]/.test(path)) return;
-  const descriptor = openSync(join(variable('APOLO_PROCESS_REPORTS'), name), 'a');
-  try {
-    writeSync(descriptor, `${path}\n`);
-    listed[name].add(path);
-  } finally {
-    closeSync(descriptor);
-  }
-}
-
-/** Whether this process, or another one of its start, has connected to the gateway. */
-function hasBotConnected() {
-  return (isConnected ||= existsSync(join(variable('APOLO_PROCESS_REPORTS'), 'writes')));
 }
 
 /** For `apolo health --bot`. See `alive.rs`. */
@@ -76,4 +53,4 @@ function notePost({ method, path }) {
   reportOfProcess('posted');
 }
 
-module.exports = { hasBotConnected, listFile, noteEvent, notePost, report, reportLife, reportOfProcess };
+module.exports = { noteEvent, notePost, report, reportLife, reportOfProcess };

@@ -7,7 +7,6 @@ import os
 FOLDER = os.path.dirname(os.path.abspath(__file__))
 NODE_URL = os.environ.get("APOLO_GATEWAY_URL")
 BOT_SHARD = os.environ.get("APOLO_BOT_SHARD")
-PROCESS_REPORTS = os.environ.get("APOLO_PROCESS_REPORTS", "")
 START_ID = os.environ.get("APOLO_START_ID")
 # The libraries' default pause between identifies.
 PAUSE_SECONDS = 5.0

@@ -12,7 +12,6 @@ from .connections import follow_connections
 from .discord_py import adapt_discord_py
 from .environment import BOT_SHARD, FOLDER, NODE_URL
 from .exits import run_exit_hooks
-from .files import follow_files, follow_missing_files
 from .hikari import adapt_hikari, watch_started_event
 from .ports import follow_ports
 from .redirect import redirect
@@ -29,7 +28,6 @@ def adapt() -> None:
     adapters: dict[str, Callable[[ModuleType], None]] = {
         "aiohttp.client_reqrep": redirect,
         "aiohttp.client_ws": follow_connections,
-        "pathlib": lambda module: follow_missing_files(module.Path, "exists", "is_file"),
         "socket": follow_ports,
         "subprocess": adapt_subprocess,
         **dict.fromkeys(["discord", "disnake", "nextcord"], adapt_discord_py),
@@ -43,7 +41,6 @@ def adapt() -> None:
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
     os.register_at_fork(after_in_child=alive_at.clear)
-    follow_files()
     pass_on_to_children()
     if BOT_SHARD:
         mark_first_process()

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-from time import sleep
 
-from .environment import PROCESS_REPORTS
 from .reports import report_of_process
 from .wrappers import replaces
 
@@ -13,9 +11,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import ModuleType
     from typing import Any
-
-# How often a halted process looks whether it may go on.
-HALTED_POLL_SECONDS = 0.02
 
 
 def follow_ports(module: ModuleType) -> None:
@@ -30,9 +25,6 @@ def follow_ports(module: ModuleType) -> None:
         if not port or self.type != module.SOCK_STREAM:
             bind(self, address)
             return
-        # The two processes of a deploy may share a port on purpose.
-        if not (hasattr(module, "SO_REUSEPORT") and self.getsockopt(module.SOL_SOCKET, module.SO_REUSEPORT)):
-            halt_at(port)
         if port in (3000, 3001, 3002):
             free_port(port)
         try:
@@ -42,20 +34,6 @@ def follow_ports(module: ModuleType) -> None:
                 report_of_process(f"refused-{port}")
             raise
         report_of_process(f"listens-{port}")
-
-
-def halt_at(port: object) -> None:
-    """At a port of a deploy's old process, this one has shown that it can start. It waits until apolo ends either."""
-    path = PROCESS_REPORTS and os.path.join(PROCESS_REPORTS, "reserved")
-    try:
-        with open(path, encoding="utf-8") as file:
-            is_reserved = str(port) in file.read().split("\n")
-    except OSError:
-        return  # Only the new process of a deploy may have the file.
-    if is_reserved:
-        report_of_process(f"halted-{port}")
-        while os.path.lexists(path):
-            sleep(HALTED_POLL_SECONDS)
 
 
 def free_port(port: object) -> None:

@@ -10,7 +10,6 @@ import os
 import sys
 
 from .environment import BOT_SHARD, NODE_URL, START_ID
-from .held import note_login
 from .readiness import connecting
 from .reports import note_post, report, report_life, report_of_process
 from .wrappers import replaces
@@ -71,9 +70,6 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
         goes = (is_node or bool(fullmatch(REST_HOST, host))) and url.raw_path.startswith("/api/")
     if goes:
         report("gateway" if is_websocket else "rest")
-    if goes and is_websocket:
-        report_of_process("writes")
-        note_login()
     if goes and is_websocket and os.environ.get("APOLO_ALIVE_DIR"):
         report_life()
     if goes and is_websocket and BOT_SHARD:

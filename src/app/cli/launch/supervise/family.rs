@@ -1,9 +1,9 @@
 //! What the processes of one start of the bot use and have open. They are a session, with its descendants.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::Path};
+use std::{collections::BTreeSet, net::SocketAddr};
 
-use crate::app::supervisor::{ProcessUsage, SaveState};
-use apolo_base::system::processes::{self, ProcessEntry, SharedPages, family, open_for_writing};
+use crate::app::supervisor::ProcessUsage;
+use apolo_base::system::processes::{self, ProcessEntry, SharedPages, family};
 
 /// `None` if the system shows no such process.
 pub(super) fn usage(session: u32) -> Option<ProcessUsage> {
@@ -23,18 +23,6 @@ pub(super) fn usage(session: u32) -> Option<ProcessUsage> {
 fn shared_pages(process: &ProcessEntry, family: &[ProcessEntry]) -> SharedPages {
     let has_fork = family.iter().any(|child| child.is_fork && child.parent == process.id);
     if process.is_fork || has_fork { SharedPages::Divided } else { SharedPages::InFull }
-}
-
-/// Whether a session's family is in the middle of writing one of these files.
-pub(super) fn save_state(session: u32, paths: &[String]) -> SaveState {
-    if paths.is_empty() {
-        return SaveState::Never;
-    }
-    let mut open = family(session).into_iter().flat_map(|process| open_for_writing(process.id));
-    // A logger that has rotated its file appends to it for good.
-    let saved = open
-        .find(|file| paths.iter().any(|path| file.path == Path::new(path)) && !file.is_appended());
-    saved.map_or(SaveState::Closed, |file| SaveState::Open(file.path.display().to_string()))
 }
 
 /// The TCP ports on which a session's family listens, or else any process.

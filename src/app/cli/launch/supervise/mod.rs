@@ -16,7 +16,7 @@ pub(in crate::app::cli) use output::flush_bot_output;
 pub(super) use reports::RunningReports;
 pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
 
-use std::{ffi::OsStr, fs, io, net::SocketAddr, path::PathBuf};
+use std::{ffi::OsStr, io, net::SocketAddr};
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ use crate::app::supervisor::{
     SupervisorError,
 };
 use apolo_base::config::{BOT_URL_VARIABLE, Environment};
-use apolo_base::model::{BotShard, UnixMillis, Unpoisoned as _};
+use apolo_base::model::BotShard;
 use output::OutputCapture;
 use terminal::TerminalUse;
 use tree::ProcessGroup;
@@ -39,8 +39,7 @@ const START_TARGET: &str = "apolo::cli::launch::supervise::restart";
 
 impl Launcher for BotCommand {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
-        let ProcessStart { id, shard, reserved, node, .. } = start;
-        *self.started_at.lock().unpoisoned() = UnixMillis::now();
+        let ProcessStart { id, shard, node } = start;
         let mut process = self.process_with(&["--own-session"]);
         process.env("APOLO_START_ID", id.0.to_string());
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
@@ -54,7 +53,7 @@ impl Launcher for BotCommand {
                 ("APOLO_BOT_SHARD", format!("{index}/{total}")),
             ]);
         }
-        let reports = self.processes.add(reserved).ok();
+        let reports = self.processes.add().ok();
         process.envs(reports.as_ref().map(|it| ("APOLO_PROCESS_REPORTS", it.path())));
         let reads_input = shard.is_none_or(|it| it.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
@@ -92,20 +91,6 @@ impl Launcher for BotCommand {
 
     fn peers(&self, id: u32) -> Vec<SocketAddr> {
         family::peers(id)
-    }
-
-    fn folder(&self) -> PathBuf {
-        fs::canonicalize(super::bot_folder()).unwrap_or_default()
-    }
-
-    fn has_file(&self, path: &str) -> bool {
-        // A file that the node may not see, or that is on a broken disk, is not gone.
-        fs::exists(path).unwrap_or(true)
-    }
-
-    fn changed_databases(&self) -> Vec<String> {
-        let started_at = *self.started_at.lock().unpoisoned();
-        super::inspect::changed_databases(&self.databases, &self.processes, started_at)
     }
 
     fn explain_silence(&self) -> BoxFuture<'_, Option<String>> {

@@ -11,38 +11,22 @@
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener or other work of its start: one of its code, or any other |
 //! | `unknown` | has connected to the gateway with a library that the scripts don't know |
 //! | `posted` | has posted a message long after its last event. It creates the file anew each time |
-//! | `halted-PORT` | has come to a port in the file `reserved`, and waits until that file is gone |
-//!
-//! Four files are lists of paths. A process adds a path before it touches the file:
-//!
-//! | name | files that a process |
-//! |---|---|
-//! | `writes` | writes. The list appears when Node.js or Python has connected, and lacks earlier writes |
-//! | `held` | has read, and replaces, renames or removes. Those from before the login appear only if it logs in |
-//! | `replaces` | has begun to change in that way, at any time, or renames or removes without having created them |
-//! | `creates` | has begun to write anew, at any time, without replacing anything that it has read |
-//!
-//! The file `read` is only for the threads of Node.js, which tell each other what they have imported.
 
 use std::{
     fs::{self, File},
-    io::{self, BufRead as _, BufReader, Read as _},
-    path::{Path, PathBuf},
+    io,
+    path::Path,
     sync::{Arc, Mutex, Weak},
 };
 
 use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 
-use crate::app::cli::launch::inspect::keep_data;
 use crate::app::supervisor::ProcessReport;
 use apolo_base::model::Unpoisoned as _;
 
 /// The most files that are read. A launcher whose child keeps crashing adds one each time.
 const FILES_MAX: usize = 1_024;
-
-/// How much of a list of paths is read.
-const LIST_BYTES_MAX: u64 = 256 * 1024;
 
 /// The folder with the reports of one process. Dropping this removes it.
 #[derive(Debug)]
@@ -60,27 +44,15 @@ pub(in crate::app::cli) struct RunningReports {
 
 impl RunningReports {
     /// Creates the folder for a new process.
-    pub(super) fn add(&self, reserved: &[u16]) -> io::Result<Arc<ProcessReports>> {
+    pub(super) fn add(&self) -> io::Result<Arc<ProcessReports>> {
         let folder = TempDir::with_prefix("apolo-process-")?;
         let lock = File::open(folder.path())?;
         let _ = lock.try_lock();
-        if !reserved.is_empty() {
-            let ports: Vec<_> = reserved.iter().map(u16::to_string).collect();
-            fs::write(folder.path().join("reserved"), ports.join("\n"))?;
-        }
         let reports = Arc::new(ProcessReports { folder, _lock: lock });
         let mut all = self.all.lock().unpoisoned();
         all.retain(|it| it.strong_count() > 0);
         all.push(Arc::downgrade(&reports));
         Ok(reports)
-    }
-
-    /// The files that the processes have written, or `None` if none reports them. This blocks.
-    pub(in crate::app::cli::launch) fn written_files(&self) -> Option<Vec<PathBuf>> {
-        let all: Vec<_> = self.all.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
-        let mut lists = all.iter().filter_map(|it| it.list("writes")).peekable();
-        lists.peek()?;
-        Some(lists.flatten().map(PathBuf::from).collect())
     }
 
     /// Whether all processes use a library that the scripts don't know. This blocks.
@@ -109,44 +81,8 @@ impl ProcessReports {
     pub(super) fn read(&self) -> ProcessReport {
         let [bound, refused] = ["listens-", "refused-"].map(|it| self.values(it).collect());
         let [code_error, other_error] = ["broken-", "raised-"].map(|it| self.values(it).next());
-        let held_files = self.data_files("held");
-        let halted_at = if self.has("reserved") { self.values("halted-").next() } else { None };
         let posted_at = self.path().join("posted").metadata().and_then(|it| it.modified()).ok();
-        let replaced_file = self.data_files("replaces").into_iter().next();
-        ProcessReport {
-            bound,
-            refused,
-            held_files,
-            replaced_file,
-            halted_at,
-            posted_at,
-            code_error,
-            other_error,
-        }
-    }
-
-    /// The files that must not be left half written: all that it has begun to replace, and new data files.
-    pub(super) fn saved_files(&self) -> Vec<String> {
-        let mut paths = self.list("replaces").unwrap_or_default();
-        paths.extend(self.data_files("creates"));
-        paths
-    }
-
-    /// Lets the process have the ports at which it had to halt.
-    pub(super) fn release_ports(&self) {
-        // Most processes have no such file.
-        let _ = fs::remove_file(self.path().join("reserved"));
-    }
-
-    fn data_files(&self, list: &str) -> Vec<String> {
-        let Some(mut paths) = self.list(list) else { return Vec::new() };
-        keep_data(&mut paths);
-        paths
-    }
-
-    fn list(&self, name: &str) -> Option<Vec<String>> {
-        let file = File::open(self.path().join(name)).ok()?;
-        Some(BufReader::new(file.take(LIST_BYTES_MAX)).lines().map_while(Result::ok).collect())
+        ProcessReport { bound, refused, posted_at, code_error, other_error }
     }
 
     fn has(&self, name: &str) -> bool {
@@ -164,33 +100,9 @@ mod tests {
     use super::*;
 
     fn with(running: &RunningReports, names: &[&str]) -> Arc<ProcessReports> {
-        let reports = running.add(&[]).unwrap();
+        let reports = running.add().unwrap();
         names.iter().for_each(|name| fs::write(reports.path().join(name), "").unwrap());
         reports
-    }
-
-    #[test]
-    fn a_process_is_halted_only_until_its_ports_are_released() {
-        let reports = RunningReports::default().add(&[80, 81]).unwrap();
-        fs::write(reports.path().join("halted-81"), "").unwrap();
-        assert_eq!(reports.read().halted_at, Some(81));
-
-        reports.release_ports();
-
-        assert_eq!(reports.read().halted_at, None);
-    }
-
-    #[test]
-    fn only_a_data_file_counts_as_replaced_and_only_for_its_own_process() {
-        let running = RunningReports::default();
-        let first = with(&running, &[]);
-        fs::write(first.path().join("replaces"), "/bot/node_modules/a.json\n/bot/coins.json\n")
-            .unwrap();
-        assert_eq!(first.read().replaced_file.as_deref(), Some("/bot/coins.json"));
-
-        drop(first);
-
-        assert_eq!(with(&running, &[]).read().replaced_file, None);
     }
 
     #[test]

@@ -14,14 +14,13 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use tokio::process::{Child, Command};
 
 use super::{
-    family::save_state,
     output::PassedOutput,
     reports::ProcessReports,
     signals::bot_groups,
     terminal::{TerminalUse, is_in_background},
 };
 use crate::app::cli::tether::GroupTether;
-use crate::app::supervisor::{LaunchedProcess, ReportReader, SaveReader};
+use crate::app::supervisor::{LaunchedProcess, ReportReader};
 use apolo_base::system::processes::{ProcessEntry, family};
 
 /// The processes. The end of apolo kills them all.
@@ -87,16 +86,6 @@ impl LaunchedProcess for ProcessGroup {
     fn reports(&self) -> Option<ReportReader> {
         let reports = self.reports.clone()?;
         Some(Arc::new(move || reports.read()))
-    }
-
-    fn saves(&self) -> Option<SaveReader> {
-        let reports = self.reports.clone()?;
-        let session = self.id();
-        Some(Arc::new(move || save_state(session, &reports.saved_files())))
-    }
-
-    fn release_ports(&self) {
-        self.reports.iter().for_each(|it| it.release_ports());
     }
 
     fn signal_detached(&mut self, signal: Signal) -> bool {

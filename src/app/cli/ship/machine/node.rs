@@ -27,11 +27,10 @@ use crate::app::cli::{
     stop,
 };
 use crate::app::node::{COMMIT_IS_MISSING, SHIP_NAMESPACE};
-use crate::app::supervisor::saved_data_files;
 use apolo_base::config::{ClientFlags, Config};
 use apolo_base::data_dir::{self, PASSED_COMMIT};
 use apolo_ports::api::{
-    CopiesView, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText, ReplacementView,
+    CopiesView, DeployOptions, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText, ReplacementView,
 };
 
 /// More nodes than a cluster has.
@@ -69,7 +68,7 @@ impl OwnNode {
 
     /// The files in which the node has seen the bot keep data.
     pub(super) fn data_files(&self) -> Vec<PathBuf> {
-        saved_data_files(&self.config.data_dir)
+        Vec::new()
     }
 
     /// The last commit that has passed a trial on this node. Version 0.6.0 notes none.
@@ -137,8 +136,11 @@ impl OwnNode {
             self.show(update).await;
             Ok(())
         };
-        let ended =
-            timeout(self.step_limit(&client).await, replace::follow(&client, &begun, &show)).await;
+        let ended = timeout(
+            self.step_limit(&client).await,
+            replace::follow(&client, &begun, DeployOptions { is_urgent, timeout_ms: None }, &show),
+        )
+        .await;
         for warning in replace::copies(&client).await.warnings {
             let is_new = self.shown_warnings.borrow_mut().insert(warning.clone());
             if is_new {
@@ -164,7 +166,7 @@ impl OwnNode {
         let step_limit = self.step_limit(&client).await;
         let stalled = async { while timeout(step_limit, steps.changed()).await.is_ok() {} };
         tokio::select! {
-            deployed = deploy::follow(&client, is_urgent, show) => deployed.map_err(|failure| failure.message()),
+            deployed = deploy::follow(&client, DeployOptions { is_urgent, timeout_ms: None }, show) => deployed.map_err(|failure| failure.message()),
             () = stalled => Err(self.too_slow()),
         }
     }
@@ -247,7 +249,13 @@ impl OwnNode {
     ) -> Result<Option<ReplacementView>, String> {
         let late = Instant::now() + MOVES_WITHIN;
         loop {
-            let refusal = match replace::begin(client, bot_shard, is_urgent).await {
+            let refusal = match replace::begin(
+                client,
+                bot_shard,
+                DeployOptions { is_urgent, timeout_ms: None },
+            )
+            .await
+            {
                 Ok(begun) => return Ok(Some(begun)),
                 Err(refusal) => refusal,
             };
