@@ -190,7 +190,8 @@ async fn run_takes_token_and_intents_from_the_bot_and_keeps_it_running_without_a
     fs::write(folder.path().join(".env"), format!("PREFIX=!\r\nDISCORD_TOKEN=\"{TOKEN}\"\r\n"))
         .unwrap();
     let variables = [("DISCORD_API", &*discord.api_url()), ("BOTS_OWN_TOKEN", TOKEN)];
-    let start = || Launched::node(folder.path(), "run", &["--", "node", &bot], &variables);
+    let words = ["--deploy=start-first", "--", "node", &bot];
+    let start = || Launched::node(folder.path(), "run", &words, &variables);
     let guilds: Vec<_> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
     let gets_messages = async |run: &Launched| {
         let send = |guild: &_| happen(&discord, *guild, EventKind::MessageCreate);

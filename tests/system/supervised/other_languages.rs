@@ -41,18 +41,16 @@ fn with_habit(bot: &BotFolder, habit: &str) -> ShellLine {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_never_runs_two_processes_of_a_bot_that_bypasses_the_node() {
-    for order in ["auto", "start-first"] {
-        let bot = BotFolder::new().await;
-        let line = bot.start(&format!("$APOLO run --deploy {order} -- sh bot.sh"));
-        let old = bot.pid("pid", 0).await;
+    let bot = BotFolder::new().await;
+    let line = bot.start(&format!("{START_FIRST} sh bot.sh"));
+    let old = bot.pid("pid", 0).await;
 
-        line.signal(Signal::HUP);
+    line.signal(Signal::HUP);
 
-        bot.pid("pid", 1).await;
-        assert_eq!(process_status(old), None);
-        bot.says("has never connected to the node's gateway").await;
-        bot.says("docs/other-libraries.md").await;
-    }
+    bot.pid("pid", 1).await;
+    assert_eq!(process_status(old), None);
+    bot.says("has never connected to the node's gateway").await;
+    bot.says("docs/other-libraries.md").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,7 +73,7 @@ async fn a_deploy_ends_a_new_version_that_talks_to_discord_itself() {
         return;
     }
     let bot = BotFolder::new().await;
-    let (_line, old, command) = with_start_script(&bot, "").await;
+    let (_line, old, command) = with_start_script(&bot, "--deploy start-first").await;
 
     let mut deploy = deploy_past_the_node(&bot, &command);
 
@@ -93,7 +91,7 @@ async fn with_stop_first_such_a_version_fails_its_deploy_and_runs_on() {
         return;
     }
     let bot = BotFolder::new().await;
-    let (_line, _, command) = with_start_script(&bot, "--deploy stop-first").await;
+    let (_line, _, command) = with_start_script(&bot, "").await;
 
     let mut deploy = deploy_past_the_node(&bot, &command);
 
@@ -109,7 +107,7 @@ async fn a_slow_build_that_calls_discords_api_is_deployed() {
         return;
     }
     let bot = BotFolder::new().await;
-    let (_line, old, command) = with_start_script(&bot, "").await;
+    let (_line, old, command) = with_start_script(&bot, "--deploy start-first").await;
     bot.write("build.py", CALLS_THE_API);
     bot.write("start.sh", &format!("python3 -I build.py && exec {command}"));
     let looks = || {

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs::File,
     io::{BufRead as _, BufReader},
     net::{TcpListener, TcpStream},
     process::{Command, Stdio},

@@ -141,10 +141,6 @@ impl<'a> Play<'a> {
     /// Returns how many processes have come to their login so far.
     async fn begin_act(&mut self, act: &'static str) -> usize {
         self.act = act;
-        if self.row.has("warning", "may answer them twice") {
-            // Otherwise the previous act's check could be repeated too, which the row does not excuse.
-            self.until("the previous act is handled", async |it| it.host.is_idle().await).await;
-        }
         self.cue_and_wait("before").await;
         self.host.bot.write("hold", "");
         self.is_in_gap = true;
