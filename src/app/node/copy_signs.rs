@@ -17,6 +17,7 @@ struct ShownSigns {
     folder: Option<FolderSigns>,
     was_killed_in_deploy: bool,
     deploys: OwnDeploys,
+    has_ended_late: bool,
 }
 
 impl CopySigns {
@@ -43,6 +44,15 @@ impl CopySigns {
     /// The deploys of this node's copies.
     pub(crate) fn deploys(&self) -> OwnDeploys {
         self.0.lock().unpoisoned().deploys.clone()
+    }
+
+    /// Sets whether the last process that was asked to end has outlasted `--stop-timeout`.
+    pub(crate) fn show_late_end(&self, is_late: bool) {
+        self.0.lock().unpoisoned().has_ended_late = is_late;
+    }
+
+    pub(super) fn has_ended_late(&self) -> bool {
+        self.0.lock().unpoisoned().has_ended_late
     }
 
     /// Shows what this node has found in the bot's folder.

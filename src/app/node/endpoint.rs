@@ -83,7 +83,7 @@ impl Endpoints {
             rest,
             ending: EndingSessions::default(),
             copy_signs: CopySigns::default(),
-            last_call: LastCall::default(),
+            last_call: LastCall::new(config.stop_timeout),
             output: BotOutput::new(config),
         })
     }

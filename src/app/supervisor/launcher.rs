@@ -75,6 +75,15 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
     /// Sends a signal to all of them.
     fn signal(&mut self, signal: Signal);
 
+    /// Sends a signal to those that are known to be the bot, and not to wrappers such as npm. The first call decides which
+    /// they are.
+    fn signal_bot(&mut self, _signal: StopSignal) {}
+
+    /// Waits for the end of those. Cancel safe.
+    fn bot_ended(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Waits for the end of the first one. Cancel safe.
     fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>>;
 
@@ -93,6 +102,15 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
     fn reports(&self) -> Option<ReportReader> {
         None
     }
+}
+
+/// The signal that asks the bot to end.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum StopSignal {
+    /// Each process gets the one that it is known to handle, and otherwise this one.
+    Usual(Signal),
+    /// Each process gets this one.
+    Fixed(Signal),
 }
 
 /// Reads what a process has reported, also after its end. It may block.

@@ -41,7 +41,7 @@ mod tree;
 pub use copies::{CopyPlacement, CopyRunner};
 pub(crate) use handle::{BotEnd, BotState, SupervisedBot};
 pub use launcher::{
-    LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader,
+    LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader, StopSignal,
 };
 pub(crate) use launcher::{NOT_FOUND, NOT_RUNNABLE, shell_status};
 pub use rustix::process::Signal;
@@ -98,6 +98,7 @@ pub struct BotRules {
     release: Option<String>,
     /// Set under `--stop-signal`.
     stop_signal: Option<Signal>,
+    stop_timeout: Duration,
     /// The value of `--stop-delay`.
     stop_delay: Option<Duration>,
     holds_commands: bool,
@@ -146,6 +147,7 @@ impl BotRules {
             memory: config.bot_memory,
             release: config.bot_release.clone(),
             stop_signal: config.stop_signal,
+            stop_timeout: config.stop_timeout,
             stop_delay: config.stop_delay,
             holds_commands: config.hold_commands.is_some(),
         }
@@ -194,10 +196,12 @@ impl Supervisor {
         }
     }
 
-    /// Follows `--stop-signal` without a node.
+    /// Follows `--stop-signal` and `--stop-timeout` without a node.
     #[cfg(feature = "simulator")]
     pub(crate) fn with_stop_signal(mut self, config: &Config) -> Self {
         self.rules.stop_signal = config.stop_signal;
+        self.rules.stop_timeout = config.stop_timeout;
+        self.last_call = LastCall::new(config.stop_timeout);
         self
     }
 

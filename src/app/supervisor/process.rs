@@ -121,7 +121,14 @@ impl StartedProcess {
         if self.life.is_hung() || silent_since.is_some_and(|it| it.elapsed() >= FINISHES_FOR) {
             self.tree.signal_detached(signal);
         }
-        self.tree.stop(signal).await;
+        if self.life.is_hung() && silent_since.is_some() {
+            self.tree.ignore_handlers(signal);
+        }
+        let is_late = self.tree.stop(signal).await;
+        // More time would not have helped a hung process.
+        if !self.life.is_hung() {
+            self.claims.show_late_end(is_late);
+        }
     }
 }
 

@@ -205,6 +205,13 @@ impl ProcessClaims {
             .for_each(|it| it.connections.note_signal(self.start.shard, Instant::now()));
     }
 
+    /// Tells the status whether the process has outlasted `--stop-timeout`.
+    pub(super) fn show_late_end(&self, is_late: bool) {
+        if let Some(node) = &self.node {
+            node.signs.show_late_end(is_late);
+        }
+    }
+
     /// Gives the process no further claim.
     pub(super) fn bar(&self) -> Option<Arc<ClaimBar>> {
         Some(self.node.as_ref()?.connections.bar(self.start.shard, Some(self.start.id)))

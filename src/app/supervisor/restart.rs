@@ -186,7 +186,7 @@ impl Supervision {
             (&self.supervisor, self.options.shard);
         let claims = ProcessClaims::from_now(node.clone(), shard);
         let start = ProcessStart { id: claims.start.id, shard, node: node.as_ref() };
-        let tree = ProcessTree::new(launcher.start(start)?, rules.stop_signal);
+        let tree = ProcessTree::new(launcher.start(start)?, rules);
         self.newest = Some(tree.process.id());
         debug!(pid = tree.process.id(), "the bot has been started");
         let life = ProcessLife::new(rules.hangs, Instant::now());

@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{LaunchedProcess, Signal};
+use super::{BotRules, LaunchedProcess, Signal, StopSignal};
 use apolo_base::log::warn;
 
-/// How long a process may take to end after its signal, as in Docker.
-const ENDS_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long a last signal may take: SIGTERM after another one, or the first for a detached child. A shell's background
-/// jobs ignore SIGINT.
+/// How long a signal may take once the bot has used up its time: the first for the rest of its group or for a detached
+/// child, or SIGTERM after another one. A shell's background jobs ignore SIGINT.
 const TERMINATES_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long a killed process may take to release its ports and locks.
@@ -26,16 +23,23 @@ pub(super) struct ProcessTree {
     pub(super) process: Box<dyn LaunchedProcess>,
     /// Replaces each signal that asks them to end.
     stop_signal: Option<Signal>,
-    is_signalled: bool,
+    stop_timeout: Duration,
+    /// Set once the bot has been asked to end.
+    ends_by: Option<Instant>,
+    is_group_signalled: bool,
     is_frozen: bool,
 }
 
 impl ProcessTree {
-    pub(super) const fn new(
-        process: Box<dyn LaunchedProcess>,
-        stop_signal: Option<Signal>,
-    ) -> Self {
-        Self { process, stop_signal, is_signalled: false, is_frozen: false }
+    pub(super) const fn new(process: Box<dyn LaunchedProcess>, rules: &BotRules) -> Self {
+        Self {
+            process,
+            stop_signal: rules.stop_signal,
+            stop_timeout: rules.stop_timeout,
+            ends_by: None,
+            is_group_signalled: false,
+            is_frozen: false,
+        }
     }
 
     pub(super) fn freeze(&mut self) {
@@ -49,33 +53,50 @@ impl ProcessTree {
         }
     }
 
-    pub(super) async fn stop(&mut self, signal: Signal) {
-        let signal = self.chosen(signal);
-        // Many programs take a second signal as the wish to end at once.
-        if !std::mem::replace(&mut self.is_signalled, true) || signal == Signal::KILL {
+    /// Asks them to end, and waits for that. Returns whether any has outlasted `--stop-timeout`. Cancel safe.
+    pub(super) async fn stop(&mut self, usual: Signal) -> bool {
+        // 1. Signal the bot. Many programs take a second signal as the wish to end at once.
+        if self.ends_by.is_none() {
+            let signal = self.stop_signal.map_or(StopSignal::Usual(usual), StopSignal::Fixed);
+            self.process.signal_bot(signal);
+        }
+        let mut ends_by = *self.ends_by.get_or_insert_with(|| Instant::now() + self.stop_timeout);
+        // A frozen process handles no signal.
+        self.thaw();
+        let signal = self.stop_signal.unwrap_or(usual);
+        let is_bot_late = timeout_at(ends_by, self.process.bot_ended()).await.is_err();
+        if is_bot_late {
+            // Only their parent leads to them.
+            self.process.signal_detached(signal);
+            self.process.signal_bot(StopSignal::Fixed(Signal::KILL));
+        }
+
+        // 2. Signal the rest of the group. Without the scripts, that includes the bot.
+        if !std::mem::replace(&mut self.is_group_signalled, true) {
             self.process.signal(signal);
         }
-        // A process that is frozen handles no signal.
-        if signal != Signal::KILL {
-            self.thaw();
+        ends_by = ends_by.max(Instant::now() + TERMINATES_WITHIN.min(self.stop_timeout));
+        let is_rest_late = timeout_at(ends_by, self.all_ended()).await.is_err();
+
+        // 3. End those that have not followed.
+        if is_bot_late || is_rest_late {
+            warn!(
+                stop_timeout = ?self.stop_timeout,
+                "the bot has not ended in time after its signal, and is killed; if it needs longer to save, raise --stop-timeout"
+            );
+            metrics::counter!("apolo_bot_stop_timeouts_total").increment(1);
         }
-        let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
-        if ended.is_err() {
+        if is_rest_late {
             let has_detached = self.process.signal_detached(signal);
             if signal != Signal::TERM {
                 self.process.signal(Signal::TERM);
             }
             if has_detached || signal != Signal::TERM {
-                ended = timeout(TERMINATES_WITHIN, self.all_ended()).await;
+                let _ = timeout(TERMINATES_WITHIN, self.all_ended()).await;
             }
+            self.kill_all().await;
         }
-        if ended.is_err() {
-            let seconds = ENDS_WITHIN.as_secs();
-            warn!("the bot is still running {seconds} s after its signal to end, and is killed");
-            self.process.signal_detached(Signal::KILL);
-            self.process.signal(Signal::KILL);
-            let _ = timeout(DIES_WITHIN, self.all_ended()).await;
-        }
+        is_bot_late || is_rest_late
     }
 
     /// Kills processes that are paused, or must not clean up. Their detached children get time to end.
@@ -83,20 +104,23 @@ impl ProcessTree {
         if self.signal_detached(Signal::TERM) {
             sleep(TERMINATES_WITHIN).await;
         }
-        self.stop(Signal::KILL).await;
+        self.kill_all().await;
     }
 
     /// Asks the detached children to end, for a process that can't. Returns whether there are any.
-    pub(super) fn signal_detached(&mut self, signal: Signal) -> bool {
-        let signal = self.chosen(signal);
-        self.process.signal_detached(signal)
+    pub(super) fn signal_detached(&mut self, usual: Signal) -> bool {
+        self.process.signal_detached(self.stop_signal.unwrap_or(usual))
     }
 
-    fn chosen(&self, usual: Signal) -> Signal {
-        match self.stop_signal {
-            Some(signal) if usual != Signal::KILL => signal,
-            _ => usual,
-        }
+    /// For a process that is blocked for good. Python would wait for its event loop to handle SIGINT.
+    pub(super) fn ignore_handlers(&mut self, usual: Signal) {
+        self.stop_signal.get_or_insert(usual);
+    }
+
+    async fn kill_all(&mut self) {
+        self.process.signal_detached(Signal::KILL);
+        self.process.signal(Signal::KILL);
+        let _ = timeout(DIES_WITHIN, self.all_ended()).await;
     }
 
     async fn all_ended(&mut self) {

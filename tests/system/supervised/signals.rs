@@ -2,6 +2,182 @@
 
 use super::*;
 
+/// What the log says when a bot is killed after its time.
+const TOO_LATE: &str = "has not ended in time";
+
+/// A folder whose `bots` are those in `tests/libraries/signals`, with Python in `.venv`.
+async fn with_bots() -> BotFolder {
+    let bot = BotFolder::new().await;
+    for (link, target) in [("bots", "signals"), (".venv", ".venv")] {
+        std::os::unix::fs::symlink(place(target), bot.folder.path().join(link)).expect("a link");
+    }
+    bot
+}
+
+/// Runs apolo with these arguments, and sends it a signal once the bot is ready. Returns the steps of the bot's end.
+async fn steps_of_end(bot: &BotFolder, arguments: &str, signal: Signal) -> Vec<String> {
+    let mut line = bot.start(&format!("$APOLO run {arguments}"));
+    bot.pid("ready", 0).await;
+
+    line.signal(signal);
+
+    assert_eq!(line.status().await, Some(0));
+    assert!(!bot.said().contains(TOO_LATE));
+    bot.reported("step")
+}
+
+fn has_discord_py() -> bool {
+    Script("signals/bot.py").can_run()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn behind_npm_start_a_bot_gets_once_the_signal_that_has_more_listeners() {
+    if !has_discord_js() {
+        return;
+    }
+    // With `exec`, npm's signal would reach the bot. Without it, dash passes none on.
+    for start in ["exec node", "node"] {
+        let bot = with_bots().await;
+        let script = format!("{start} bots/bot.mjs SIGINT SIGTERM SIGINT");
+        bot.write("package.json", &serde_json::json!({"scripts": {"start": script}}).to_string());
+
+        let steps = steps_of_end(&bot, "-- npm start --no-update-notifier", Signal::TERM).await;
+
+        assert_eq!(steps, ["SIGINT", "saved"], "{start}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_script_and_its_database_get_their_signal_after_the_bots_end() {
+    const START: &str = r#"
+        sh -c 'trap "echo step database; exit" TERM; sleep 90 & wait' &
+        node bots/bot.mjs SIGTERM &
+        trap "kill $!" TERM
+        wait; wait"#;
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+    bot.write("start.sh", START);
+
+    let steps = steps_of_end(&bot, "-- sh start.sh", Signal::TERM).await;
+
+    assert_eq!(steps, ["SIGTERM", "saved", "database"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sharding_manager_ends_with_its_child_which_saves_at_sigterm_after_ctrl_c() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+
+    let steps = steps_of_end(&bot, "-- node bots/manager.mjs SIGTERM", Signal::INT).await;
+
+    assert_eq!(steps, ["SIGTERM", "saved"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stop_signal_wins_over_the_bots_listeners() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+    let arguments = "--stop-signal SIGUSR2 -- node bots/bot.mjs SIGINT SIGUSR2";
+
+    let steps = steps_of_end(&bot, arguments, Signal::TERM).await;
+
+    assert_eq!(steps, ["SIGUSR2", "saved"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn behind_uv_run_a_cog_is_unloaded_once_with_or_without_a_handler_of_sigterm() {
+    if !has_discord_py() || !skips::installs("pip", "tests/libraries/signals") {
+        return;
+    }
+    let uv = "-- bots/.venv/bin/uv run --offline --no-project .venv/bin/python bots/bot.py";
+    let habits =
+        [("", &["unload", "saved"][..]), ("handles-sigterm", &["SIGTERM", "unload", "saved"])];
+    for (habit, expected) in habits {
+        let bot = with_bots().await;
+
+        let steps = steps_of_end(&bot, &format!("{uv} {habit}"), Signal::TERM).await;
+
+        assert_eq!(steps, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_python_bot_saves_and_ends_in_time_despite_its_keep_alive_thread() {
+    if !has_discord_py() {
+        return;
+    }
+    let bot = with_bots().await;
+    let arguments = "-- .venv/bin/python bots/bot.py keep-alive-thread";
+
+    let steps = steps_of_end(&bot, arguments, Signal::TERM).await;
+
+    assert_eq!(steps, ["unload", "saved"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_python_bot_that_waits_for_its_child_finishes_a_slow_atexit_function() {
+    if !has_discord_py() {
+        return;
+    }
+    let bot = with_bots().await;
+    let arguments = "-- .venv/bin/python bots/bot.py keep-alive-process slow-atexit";
+
+    let steps = steps_of_end(&bot, arguments, Signal::TERM).await;
+
+    assert_eq!(steps, ["unload", "saved", "atexit"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kill_after_the_stop_timeout_is_in_the_log_the_status_and_a_metric() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+    let ports = free_ports();
+    let run = "env SAVE_MS=5000 $APOLO run --stop-timeout 1s -- node bots/bot.mjs SIGTERM";
+    let line = ShellLine::start(bot.command(run).envs(ports.clone()));
+    bot.pid("ready", 0).await;
+
+    line.signal(Signal::HUP);
+
+    bot.pid("ready", 1).await;
+    assert_eq!(bot.reported("step"), ["SIGTERM"]);
+    assert_eq!(bot.said().matches(TOO_LATE).count(), 1);
+    ShellLine::start(&mut bot.command("$APOLO status")).status().await;
+    assert!(bot.said().contains("the bot did not end in time and was killed"));
+    let metrics = format!("fetch('http://{}/metrics').then((r) => r.text())", ports[0].1);
+    let mut ask = bot.command(&format!(r#"node -e "{metrics}.then(console.log)""#));
+    ShellLine::start(&mut ask).status().await;
+    assert_eq!(bot.reported("apolo_bot_stop_timeouts_total"), ["1"]);
+}
+
+/// This bot never logs in, so the node's stop begins first, and has to wait for it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_stopping_node_serves_requests_for_as_long_as_the_stop_timeout_allows() {
+    const SLOW_BOT: &str = "
+        const ask = () => fetch(process.env.APOLO_GATEWAY_URL + '/api/v10/gateway');
+        const end = () => ask().then(({ status }) => console.log('step ' + status)).finally(process.exit);
+        process.on('SIGTERM', () => setTimeout(end, 25000));
+        setTimeout(() => {}, 90000);
+        console.log('ready ' + process.pid);";
+    if !works("node -v") {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("bot.js", SLOW_BOT);
+
+    let steps = steps_of_end(&bot, "--stop-timeout 40s -- node bot.js", Signal::TERM).await;
+
+    assert_eq!(steps, ["200"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_gets_its_own_signal_and_has_rest_until_it_has_ended() {
     for way in BOTH_WAYS.into_iter().filter(|_| has_discord_js()) {

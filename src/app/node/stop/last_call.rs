@@ -8,8 +8,8 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-/// By this time, the supervisor has killed the bot.
-const ENDS_WITHIN: Duration = Duration::from_secs(17);
+/// What the bot's end may take beyond `--stop-timeout`: its last events before the signal, and the kill afterwards.
+const ENDS_LATER_BY: Duration = Duration::from_secs(10);
 
 /// The step of a stop at which the shards have stopped, and the ports are still open. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -18,10 +18,16 @@ pub(crate) struct LastCall {
     pub(crate) wanted: CancellationToken,
     /// Tells the bot to end.
     pub(crate) begun: CancellationToken,
+    /// The value of `--stop-timeout`.
+    stop_timeout: Duration,
     holders: TaskTracker,
 }
 
 impl LastCall {
+    pub(crate) fn new(stop_timeout: Duration) -> Self {
+        Self { stop_timeout, ..Self::default() }
+    }
+
     /// Keeps the ports open until the result is dropped.
     pub(crate) fn hold(&self) -> TaskTrackerToken {
         self.holders.token()
@@ -31,6 +37,6 @@ impl LastCall {
     pub(crate) async fn make(&self) {
         self.begun.cancel();
         self.holders.close();
-        let _ = timeout(ENDS_WITHIN, self.holders.wait()).await;
+        let _ = timeout(self.stop_timeout + ENDS_LATER_BY, self.holders.wait()).await;
     }
 }

@@ -5,6 +5,7 @@ const { join, relative } = require('node:path');
 const threads = require('node:worker_threads');
 const { ownShard, variable } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
+const { reportBotProcess } = require('./signals.cjs');
 const { before } = require('./wrappers.cjs');
 
 /** The path of a script that is not the bot's own, such as that of npm or nodemon, as seen from the bot's folder. */
@@ -28,8 +29,9 @@ function markFirstProcess() {
   if (!TOOL_PATH.test(relative('.', process.argv[1]))) process.env.APOLO_FIRST_PROCESS ??= String(process.pid);
 }
 
-/** Under `--bot-shards`, only that process should connect. */
+/** This process connects to the gateway. Under `--bot-shards`, only the first process should. */
 function reportConnection() {
+  reportBotProcess();
   if (!ownShard()) return;
   reportOfProcess(`connects-${process.pid}`);
   const first = variable('APOLO_FIRST_PROCESS');

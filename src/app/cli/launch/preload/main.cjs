@@ -14,6 +14,7 @@ const { followFailures } = require('./failures.cjs');
 const { followPorts } = require('./ports.cjs');
 const { redirectGlobals, redirectHttp } = require('./redirect.cjs');
 const { report } = require('./reports.cjs');
+const { followSignalListeners } = require('./signals.cjs');
 const { followClientThread } = require('./threads.cjs');
 
 if (node) {
@@ -26,6 +27,7 @@ if (node) {
   adaptEris();
   announceExit(connections);
   followFailures();
+  followSignalListeners();
   passOnToChildren();
   report(`loaded/${process.pid}`);
 }

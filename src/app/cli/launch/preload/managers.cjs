@@ -4,6 +4,7 @@
 const timers = require('node:timers');
 const { isPermitted, ownShard } = require('./environment.cjs');
 const { reportOfProcess } = require('./reports.cjs');
+const { reportBotProcess } = require('./signals.cjs');
 const { around, before, wrap } = require('./wrappers.cjs');
 
 /** The managers' default pauses for each shard, and the signatures of `spawn` that are known to have them. */
@@ -16,6 +17,7 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** discord.js' `ShardingManager`. */
 function adaptShardingManager(manager, prototype) {
+  reportBotProcess();
   const shard = ownShard();
   const { pauseMs, signature } = SHARDING_MANAGER;
   if (shard) {
@@ -67,6 +69,7 @@ function delayQuestions(manager, spawn) {
 
 /** discord-hybrid-sharding's `ClusterManager`. Its queue starts the clusters, and pauses after each. */
 function adaptClusterManager(manager, prototype) {
+  reportBotProcess();
   const { pauseMs, signature } = CLUSTER_MANAGER;
   if (!signature.test(prototype.spawn)) return;
   wrap(manager, 'spawn', (spawn, _, [options]) => {

@@ -1,12 +1,13 @@
 // Tells apolo about this process, by way of files. See `supervise/reports.rs`.
 'use strict';
 
-const { writeFileSync } = require('node:fs');
+const { constants, writeFileSync } = require('node:fs');
 const { join } = require('node:path');
 const timers = require('node:timers');
 const { isPermitted, variable } = require('./environment.cjs');
 const { ignoreError } = require('./wrappers.cjs');
 
+const VALUE_BYTES = 8;
 const POST_PATH = /^\/api\/(v\d+\/)?(channels\/\d+\/messages|webhooks\/\d+\/[\w-]{1,100})(\?|$)/;
 /** A message that is posted this long after the last event is probably no answer. */
 const UNPROMPTED_AFTER_MS = 2000;
@@ -26,6 +27,13 @@ function report(name, folder = 'APOLO_REPORTS') {
 
 function reportOfProcess(name) {
   report(name, 'APOLO_PROCESS_REPORTS');
+}
+
+/** Sets a report that can change. Each value overwrites the whole last one, so apolo never finds the file empty. */
+function reportValue(name, value) {
+  const path = variable('APOLO_PROCESS_REPORTS');
+  const flag = constants.O_WRONLY | constants.O_CREAT;
+  ignoreError(() => path && isPermitted({ name: 'write', path }) && writeFileSync(join(path, name), value.padEnd(VALUE_BYTES), { flag }));
 }
 
 /** For `apolo health --bot`. See `alive.rs`. */
@@ -53,4 +61,4 @@ function notePost({ method, path }) {
   reportOfProcess('posted');
 }
 
-module.exports = { noteEvent, notePost, report, reportLife, reportOfProcess };
+module.exports = { noteEvent, notePost, report, reportLife, reportOfProcess, reportValue };

@@ -12,6 +12,7 @@ import sys
 from .environment import BOT_SHARD, NODE_URL, START_ID
 from .readiness import connecting
 from .reports import note_post, report, report_life, report_of_process
+from .signals import report_bot_process
 from .wrappers import replaces
 
 TYPE_CHECKING = False
@@ -70,6 +71,8 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
         goes = (is_node or bool(fullmatch(REST_HOST, host))) and url.raw_path.startswith("/api/")
     if goes:
         report("gateway" if is_websocket else "rest")
+    if goes and is_websocket:
+        report_bot_process()
     if goes and is_websocket and os.environ.get("APOLO_ALIVE_DIR"):
         report_life()
     if goes and is_websocket and BOT_SHARD:

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 ALIVE_EVERY_SECONDS = 2.0
+VALUE_BYTES = 8
 # An interaction's webhook has a longer token.
 POST_PATH = r"/api/(v\d+/)?(channels/\d+/messages|webhooks/\d+/[\w-]{1,100})"
 # A message that is posted this long after the last event is probably no answer.
@@ -36,6 +37,21 @@ def report(name: str, variable: str = "APOLO_REPORTS") -> None:
 
 def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
+
+
+def report_value(name: str, value: str) -> None:
+    """Sets a report that can change. Each value overwrites the whole last one, so apolo never finds the file empty."""
+    folder = os.environ.get("APOLO_PROCESS_REPORTS")
+    if not folder:
+        return
+    try:
+        file = os.open(os.path.join(folder, name), os.O_WRONLY | os.O_CREAT, 0o666)
+        try:
+            os.write(file, value.ljust(VALUE_BYTES).encode())
+        finally:
+            os.close(file)
+    except OSError:
+        pass  # The bot works without the file.
 
 
 def report_life() -> None:

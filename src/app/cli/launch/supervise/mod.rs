@@ -1,12 +1,14 @@
 //! Gives the supervisor real processes.
 //!
-//! `tree` is a process with its children. Only `signals` catches signals. `output`, `log_file` and `lines` keep what a
-//! process writes, `terminal` follows its terminal's modes, and `reports` has what its scripts say.
+//! `tree` is a process with its children, and `recipients` are those of them that are asked to end first. Only `signals`
+//! catches signals. `output`, `log_file` and `lines` keep what a process writes, `terminal` follows its terminal's modes,
+//! and `reports` has what its scripts say.
 
 mod family;
 mod lines;
 mod log_file;
 mod output;
+mod recipients;
 mod reports;
 mod signals;
 mod terminal;

@@ -6,6 +6,8 @@
 //! |---|---|
 //! | `listens-PORT` | has bound this TCP port |
 //! | `refused-PORT` | has found the port in use |
+//! | `bot-PID` | has connected to the gateway, or is a sharding manager |
+//! | `handles-PID` | ends in order at a certain signal. This file is not empty: it names a [`HandledSignal`] |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener or other work of its start: one of its code, or any other |
@@ -34,6 +36,15 @@ pub(super) struct ProcessReports {
     folder: TempDir,
     /// systemd does not clean a folder that is locked.
     _lock: File,
+}
+
+/// What a process says about its end.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum HandledSignal {
+    Interrupt,
+    Terminate,
+    /// Python's main thread has ended, and nothing handles SIGTERM.
+    OnlyThreadsLeft,
 }
 
 /// The reports of all processes that run. Clones share them.
@@ -76,6 +87,21 @@ impl RunningReports {
 impl ProcessReports {
     pub(super) fn path(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Whether the process with this id has logged in, or is a sharding manager.
+    pub(super) fn is_bot(&self, id: i32) -> bool {
+        self.has(&format!("bot-{id}"))
+    }
+
+    /// `None` if it has no scripts, or treats both signals alike.
+    pub(super) fn handled_signal(&self, id: i32) -> Option<HandledSignal> {
+        match fs::read_to_string(self.path().join(format!("handles-{id}"))).ok()?.trim_end() {
+            "SIGINT" => Some(HandledSignal::Interrupt),
+            "SIGTERM" => Some(HandledSignal::Terminate),
+            "threads" => Some(HandledSignal::OnlyThreadsLeft),
+            _ => None,
+        }
     }
 
     pub(super) fn read(&self) -> ProcessReport {

@@ -15,12 +15,13 @@ use tokio::process::{Child, Command};
 
 use super::{
     output::PassedOutput,
+    recipients::Recipients,
     reports::ProcessReports,
     signals::bot_groups,
     terminal::{TerminalUse, is_in_background},
 };
 use crate::app::cli::tether::GroupTether;
-use crate::app::supervisor::{LaunchedProcess, ReportReader};
+use crate::app::supervisor::{LaunchedProcess, ReportReader, StopSignal};
 use apolo_base::system::processes::{ProcessEntry, family};
 
 /// The processes. The end of apolo kills them all.
@@ -28,6 +29,8 @@ use apolo_base::system::processes::{ProcessEntry, family};
 pub(super) struct ProcessGroup {
     child: Child,
     group: Pid,
+    /// Set once they have been asked to end.
+    recipients: Option<Recipients>,
     /// The descendants in other groups that have been asked to end.
     detached: Vec<ProcessEntry>,
     /// `None` if their folder could not be created. The bot works without it.
@@ -56,6 +59,7 @@ impl ProcessGroup {
         Ok(Self {
             child,
             group,
+            recipients: None,
             detached: Vec::new(),
             reports,
             terminal,
@@ -98,13 +102,28 @@ impl LaunchedProcess for ProcessGroup {
         has_any
     }
 
-    fn signal(&mut self, signal: Signal) {
-        if signal != Signal::KILL
+    fn signal_bot(&mut self, signal: StopSignal) {
+        if self.recipients.is_none()
             && self.child.id().is_some()
             && bot_groups().last() != Some(&self.group)
         {
             self.terminal.iter_mut().for_each(TerminalUse::keep_present_modes);
         }
+        let session = self.id();
+        let Some(reports) = &self.reports else { return };
+        let recipients = self.recipients.get_or_insert_with(|| Recipients::find(session, reports));
+        recipients.signal(signal, reports);
+    }
+
+    fn bot_ended(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let (Some(recipients), Some(reports)) = (&mut self.recipients, &self.reports) {
+                recipients.ended(reports).await;
+            }
+        })
+    }
+
+    fn signal(&mut self, signal: Signal) {
         if signal == Signal::KILL {
             self.detached.iter().for_each(|it| it.signal(signal));
         }

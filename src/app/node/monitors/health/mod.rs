@@ -165,6 +165,15 @@ impl HealthMonitor {
                 .warnings
                 .push(format!("in the last deploy on {}, {KILLED_IN_DEPLOY}", node.name));
         }
+        let ends = fresh.clone().map(|(id, (_, signs))| (id, signs.bot_ended_late));
+        for (id, is_late) in ends.chain([(&self.me, self.copies.has_ended_late())]) {
+            if is_late && let Some(node) = state.nodes().get(id) {
+                copies.warnings.push(format!(
+                    "at its last stop on {}, the bot did not end in time and was killed, so it may not have saved: let it exit at its signal, or raise --stop-timeout",
+                    node.name
+                ));
+            }
+        }
         for (id, usages) in fresh.map(|(id, (_, it))| (id, &it.copies)).chain([(&self.me, &own)]) {
             let name = state.nodes().get(id).map(|it| &it.name);
             for row in copies.rows.iter_mut().filter(|it| Some(&it.node) == name) {
@@ -354,6 +363,7 @@ impl HealthMonitor {
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.copies.usages(),
             replacing: self.own_deploys().replacing(now),
+            bot_ended_late: self.copies.has_ended_late(),
             killed_in_deploy: self.copies.was_killed_in_deploy(),
             shard_failure: known.failing_shards.reason.clone(),
             webhook: known.webhook.clone(),

@@ -98,6 +98,9 @@ pub(super) struct NodeSigns {
     /// Whether the old process was killed beside the new one, in its last deploy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) killed_in_deploy: bool,
+    /// Whether the last process that it has asked to end has outlasted `--stop-timeout`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bot_ended_late: bool,
     /// Why its shards keep failing to connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shard_failure: Option<String>,

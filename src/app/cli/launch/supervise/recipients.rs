@@ -1,0 +1,86 @@
+//! Gives the bot's own processes one signal each, of the kind that they handle.
+//!
+//! A signal to the whole group would reach the bot twice, because npm and uv pass theirs on, and the second one cuts a save
+//! short. A signal to the first process alone would not reach it, because a shell passes none on. So the recipients are:
+//!
+//! - the processes that have logged in,
+//! - their sharding manager, which would start them again,
+//! - and the children of both within the group, since a bot may wait for them. Ctrl-C, pm2 and systemd signal those too.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::reports::{HandledSignal, ProcessReports};
+use crate::app::supervisor::StopSignal;
+use apolo_base::system::processes::{ProcessEntry, family};
+
+/// How often to check whether they have ended.
+const ENDED_EVERY: Duration = Duration::from_millis(20);
+
+/// How long Python's other threads may outlast its main thread. One that serves a keep-alive page never ends.
+const THREADS_END_WITHIN: Duration = Duration::from_secs(2);
+
+/// The recipients that still run. There are none without the scripts, and before the login.
+#[derive(Debug)]
+pub(super) struct Recipients(Vec<Recipient>);
+
+#[derive(Debug)]
+struct Recipient {
+    process: ProcessEntry,
+    /// Since when only other threads than the main one keep it running.
+    lingers_since: Option<Instant>,
+}
+
+impl Recipients {
+    /// Those among a session's processes, with parents ahead of their children.
+    pub(super) fn find(session: u32, reports: &ProcessReports) -> Self {
+        let (mut found, mut others): (Vec<_>, Vec<_>) =
+            family(session).into_iter().partition(|process| reports.is_bot(process.id));
+        found.sort_by_key(|process| process.id);
+        let mut visited = 0;
+        while let Some(parent) = found.get(visited).map(|process| process.id) {
+            let is_child =
+                |process: &mut ProcessEntry| process.parent == parent && process.group == session;
+            found.extend(others.extract_if(.., is_child));
+            visited += 1;
+        }
+        Self(found.into_iter().map(|process| Recipient { process, lingers_since: None }).collect())
+    }
+
+    pub(super) fn signal(&self, signal: StopSignal, reports: &ProcessReports) {
+        for Recipient { process, .. } in &self.0 {
+            process.signal(choose(signal, reports.handled_signal(process.id)));
+        }
+    }
+
+    /// Waits for their end. Cancel safe.
+    pub(super) async fn ended(&mut self, reports: &ProcessReports) {
+        loop {
+            self.0.retain(|recipient| recipient.process.runs());
+            if self.0.is_empty() {
+                return;
+            }
+            for Recipient { process, lingers_since } in &mut self.0 {
+                if reports.handled_signal(process.id) != Some(HandledSignal::OnlyThreadsLeft) {
+                    *lingers_since = None;
+                } else if lingers_since.get_or_insert_with(Instant::now).elapsed()
+                    >= THREADS_END_WITHIN
+                {
+                    process.signal(Signal::TERM);
+                }
+            }
+            sleep(ENDED_EVERY).await;
+        }
+    }
+}
+
+const fn choose(signal: StopSignal, handled: Option<HandledSignal>) -> Signal {
+    match (signal, handled) {
+        (StopSignal::Fixed(signal), _) | (StopSignal::Usual(signal), None) => signal,
+        (_, Some(HandledSignal::Terminate)) => Signal::TERM,
+        // SIGINT ends the wait for the threads, and Python then runs its `atexit` functions.
+        (_, Some(HandledSignal::Interrupt | HandledSignal::OnlyThreadsLeft)) => Signal::INT,
+    }
+}

@@ -1,0 +1,58 @@
+"""Saves in `cog_unload`, which takes a while. Its arguments are further habits."""
+
+import asyncio
+import atexit
+import multiprocessing
+import os
+import signal
+import sys
+import threading
+import time
+
+import discord
+from discord.ext import commands
+
+HABITS = sys.argv[1:]
+SAVE_SECONDS = 0.5
+# Longer than apolo lets other threads outlast the main one.
+EXIT_SECONDS = 3
+
+
+def report(line: str) -> None:
+    os.write(1, f"{line}\n".encode())
+
+
+class Coins(commands.Cog):
+    async def cog_unload(self) -> None:
+        report("step unload")
+        await asyncio.sleep(SAVE_SECONDS)
+        report("step saved")
+
+
+class Bot(commands.Bot):
+    async def setup_hook(self) -> None:
+        await self.add_cog(Coins())
+
+    async def on_ready(self) -> None:
+        if "handles-sigterm" in HABITS:
+            self.loop.add_signal_handler(signal.SIGTERM, self.terminate)
+        report(f"ready {os.getpid()}")
+
+    def terminate(self) -> None:
+        report("step SIGTERM")
+        self.closing = asyncio.create_task(self.close())
+
+
+def clean_up() -> None:
+    time.sleep(EXIT_SECONDS)
+    report("step atexit")
+
+
+if "keep-alive-thread" in HABITS:
+    threading.Thread(target=threading.Event().wait).start()
+if "keep-alive-process" in HABITS:
+    multiprocessing.get_context("fork").Process(target=signal.pause).start()
+if "slow-atexit" in HABITS:
+    atexit.register(clean_up)
+bot = Bot("!", intents=discord.Intents(guilds=True), guild_ready_timeout=0.1)
+bot.run(os.environ["DISCORD_TOKEN"], log_handler=None)
