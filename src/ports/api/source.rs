@@ -1,6 +1,6 @@
 //! What a node shows and does for its API: [`Source`] and [`Operations`].
 
-use std::{fmt, io, net::IpAddr};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::{future::BoxFuture, stream::BoxStream};
@@ -33,12 +33,6 @@ pub trait Source: Send + Sync + fmt::Debug + 'static {
 
     /// The metrics in Prometheus' text form.
     fn metrics(&self) -> String;
-
-    /// Notes a request without a token from this public address. Returns whether the port is open to it only by default,
-    /// so that it must not learn which bot this is.
-    fn meet_stranger(&self, _address: IpAddr) -> bool {
-        false
-    }
 
     /// What the node does on request.
     fn operations(&self) -> &dyn Operations {

@@ -5,7 +5,6 @@
 //! - No caller can keep others from getting an answer. The size of headers and bodies, the number of connections and
 //!   their duration are limited.
 //! - Only the owner of the data directory can make changes, through its socket, and callers with the API's token.
-//! - At the default address, a caller from the internet does not learn which bot this is (`audience`).
 //! - Every requested change is logged (`audit`).
 //!
 //! Everything that it shows comes from the node as plain data, such as [`StatusView`] and
@@ -18,7 +17,6 @@
 //! ```
 
 mod access;
-mod audience;
 mod audit;
 mod backup;
 mod bind;

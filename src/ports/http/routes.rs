@@ -23,7 +23,7 @@ use apolo_base::model::{ShardId, Token};
 
 use super::{
     access::ConnectionKind,
-    audience, audit, backup, dashboard, deploy, guilds, jobs, kv, openapi, reshard,
+    audit, backup, dashboard, deploy, guilds, jobs, kv, openapi, reshard,
     shared::{CallerContext, Shared, answer, bounded, problem, refusal},
     status,
     status_cache::StatusCache,
@@ -109,7 +109,6 @@ pub(super) fn router(
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn(bound_time))
         .layer(middleware::from_fn(audit::record))
-        .layer(middleware::from_fn_with_state(shared.clone(), audience::classify))
         .with_state(shared)
 }
 

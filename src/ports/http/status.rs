@@ -12,7 +12,6 @@ use axum::{
 use tokio::time::timeout;
 
 use super::{
-    audience::Audience,
     shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
@@ -37,24 +36,18 @@ async fn health(State(shared): State<Shared>) -> Response {
     Json(HealthBody::from(shared.source.view())).into_response()
 }
 
-async fn status(Extension(audience): Extension<Audience>, asked: CallerContext) -> Response {
-    Json(survey_for(audience, asked).await).into_response()
+async fn status(asked: CallerContext) -> Response {
+    Json(survey_for(asked).await).into_response()
 }
 
-async fn cluster(Extension(audience): Extension<Audience>, asked: CallerContext) -> Response {
-    Json(without_shards(survey_for(audience, asked).await)).into_response()
+async fn cluster(asked: CallerContext) -> Response {
+    Json(without_shards(survey_for(asked).await)).into_response()
 }
 
 /// The status, with as much as this caller may see.
-async fn survey_for(
-    audience: Audience,
-    (State(shared), Extension(kind), headers): CallerContext,
-) -> StatusView {
+async fn survey_for((State(shared), Extension(kind), headers): CallerContext) -> StatusView {
     let mut view = shared.source.survey().await;
-    if audience == Audience::Stranger {
-        view.bot_name = None;
-        view.application = None;
-    } else if refusal(&shared, kind, &headers).is_none() {
+    if refusal(&shared, kind, &headers).is_none() {
         shared.source.operations().name_files(&mut view);
         add_last_error(&shared, &mut view).await;
     }

@@ -1,11 +1,10 @@
 //! Shares the node's status between all readers of the status stream, so that the cost does not grow with their number.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use serde_json::Value;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::audience::Audience;
 use crate::api::{Readiness, ShardRow, Source, StatusView, causes, readiness};
 
 /// How long a status is shared. This is half the time between two messages to a reader.
@@ -24,25 +23,11 @@ const SIDE_SHARDS_LISTED_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct StatusSnapshot {
     /// Everything except the shards, and the causes.
-    head: Value,
+    pub(super) head: Value,
     pub(super) ready: Readiness,
     /// A row that has not changed is shared with the last snapshot. Readers save memory, and can see quickly that
     /// nothing has changed.
     pub(super) rows: Vec<Arc<ShardRow>>,
-}
-
-impl StatusSnapshot {
-    /// The head, as far as this caller may see it.
-    pub(super) fn head_for(&self, audience: Audience) -> Cow<'_, Value> {
-        let mut head = Cow::Borrowed(&self.head);
-        if audience == Audience::Stranger
-            && let Some(fields) = head.to_mut().as_object_mut()
-        {
-            fields.remove("botName");
-            fields.remove("application");
-        }
-        head
-    }
 }
 
 /// Keeps the last snapshot.

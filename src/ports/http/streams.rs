@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Extension, Json, Router,
+    Json, Router,
     extract::{Query, State, rejection::QueryRejection},
     http::{HeaderMap, StatusCode, header},
     response::{
@@ -27,7 +27,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    audience::Audience,
     shared::{Shared, problem},
     status_cache::StatusCache,
 };
@@ -130,14 +129,11 @@ async fn events(
 
 /// Streams the node's status every second, as the events `shards` (only changed ones), `ready` and `status` (without
 /// the shards).
-async fn status(
-    State(shared): State<Shared>,
-    Extension(audience): Extension<Audience>,
-) -> Response {
+async fn status(State(shared): State<Shared>) -> Response {
     let Ok(place) = Arc::clone(&shared.status_readers).try_acquire_owned() else {
         return full();
     };
-    let reader = StatusReader { audience, ..StatusReader::new(shared.source, shared.status_cache) };
+    let reader = StatusReader::new(shared.source, shared.status_cache);
     let reader = unfold(reader, |mut reader| async move {
         let messages = reader.next().await;
         Some((iter(messages), reader))
@@ -149,7 +145,6 @@ async fn status(
 struct StatusReader {
     source: Arc<dyn Source>,
     status_cache: StatusCache,
-    audience: Audience,
     due: Instant,
     /// The rows that the reader has, by shard.
     sent: Vec<Arc<ShardRow>>,
@@ -159,14 +154,7 @@ struct StatusReader {
 
 impl StatusReader {
     fn new(source: Arc<dyn Source>, status_cache: StatusCache) -> Self {
-        Self {
-            source,
-            status_cache,
-            audience: Audience::Trusted,
-            due: Instant::now(),
-            sent: Vec::new(),
-            from: 0,
-        }
+        Self { source, status_cache, due: Instant::now(), sent: Vec::new(), from: 0 }
     }
 
     async fn next(&mut self) -> Vec<Event> {
@@ -186,7 +174,7 @@ impl StatusReader {
         }
         messages.extend(json("ready", &seen.ready));
         // This is the last message. A reader that has it has the complete status.
-        messages.extend(json("status", &seen.head_for(self.audience)));
+        messages.extend(json("status", &seen.head));
         messages
     }
 

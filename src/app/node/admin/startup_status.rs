@@ -1,12 +1,6 @@
 //! The API's source from the start of the process. It shows what the node waits for, and later the running node.
 
-use std::{
-    net::IpAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use tokio::{sync::watch, time::Instant};
@@ -17,8 +11,7 @@ use crate::app::node::{
     history::SaveFailure,
     monitors::{clocks::NodeClocks, health::troubles_at_start, ticks::Ticks},
 };
-use apolo_base::config::{Config, Origin};
-use apolo_base::log::warn;
+use apolo_base::config::Config;
 use apolo_base::model::{DiskSpace, NodeId, UnixMillis, whole_millis};
 use apolo_base::telemetry::Metrics;
 use apolo_base::vital::VitalTasks;
@@ -39,9 +32,6 @@ pub(in crate::app::node) struct StartupStatus {
     timeline: Timeline,
     started: Instant,
     node: OnceLock<NodeView>,
-    /// Whether `--http-addr` has its default, and whether a caller from the internet has used that.
-    is_open_by_default: bool,
-    has_met_stranger: AtomicBool,
     pub(crate) history_failure: SaveFailure,
 }
 
@@ -63,8 +53,6 @@ impl StartupStatus {
             timeline,
             started,
             node: OnceLock::new(),
-            is_open_by_default: config.origin("http-addr") == Origin::Default,
-            has_met_stranger: AtomicBool::new(false),
             history_failure: SaveFailure::default(),
         }
     }
@@ -101,9 +89,6 @@ impl StartupStatus {
 
     /// Adds the notes that concern only this process.
     fn with_own_notes(&self, mut view: StatusView) -> StatusView {
-        if self.has_met_stranger.load(Ordering::Relaxed) {
-            view.troubles.push(NodeDiagnosis::OpenPort.trouble(&self.name));
-        }
         let unsaved =
             self.history_failure.reason().map(|why| NodeDiagnosis::HistoryUnsaved { why });
         view.troubles.extend(unsaved.map(|it| it.trouble(&self.name)));
@@ -167,13 +152,6 @@ impl Source for StartupStatus {
                 self.metrics.as_ref().map(Metrics::render).unwrap_or_default()
             }
         }
-    }
-
-    fn meet_stranger(&self, address: IpAddr) -> bool {
-        if self.is_open_by_default && !self.has_met_stranger.swap(true, Ordering::Relaxed) {
-            warn!(caller = %address, "{}", NodeDiagnosis::OpenPort.trouble(&self.name).text);
-        }
-        self.is_open_by_default
     }
 
     fn operations(&self) -> &dyn Operations {
@@ -241,18 +219,5 @@ mod tests {
             let view = startup_status.view();
             assert!(view.started && view.waiting.is_some(), "{view:?}");
         }
-    }
-
-    #[test]
-    fn strangers_at_the_default_address_cause_one_note() {
-        let (waiting, core) = (watch::channel(None).1, watch::channel(None).1);
-        let clocks = NodeClocks::new(String::new());
-        let status = StartupStatus::new(&Config::default(), None, waiting, core, clocks);
-        assert_eq!(status.view().troubles, []);
-
-        assert!([7, 8].into_iter().all(|it| status.meet_stranger([203, 0, 113, it].into())));
-
-        let [note] = &status.view().troubles[..] else { panic!("one note") };
-        assert!(note.text.contains("--http-addr"));
     }
 }

@@ -77,7 +77,6 @@ pub enum NodeDiagnosis<'a> {
     HistoryUnsaved {
         why: String,
     },
-    OpenPort,
     WebhookFails {
         why: &'a str,
     },
@@ -383,13 +382,6 @@ impl NodeDiagnosis<'_> {
                     "{node} can't save its events and the bot's output, so a restart loses them: {why}"
                 );
                 (Kind::HistoryUnsaved, Healthy, text)
-            }
-            Self::OpenPort => {
-                let text = format!(
-                    "the HTTP port of {node} has been reached from the internet: close it in the firewall, or set \
-                     --http-addr to a private address, such as 127.0.0.1:3000"
-                );
-                (Kind::OpenPort, Healthy, text)
             }
             Self::WebhookFails { why } => {
                 (Kind::WebhookFails, Healthy, format!("the webhook of {node} fails: {why}"))

@@ -70,7 +70,6 @@ pub enum TroubleKind {
     NewSessions,
     NoApi,
     Note,
-    OpenPort,
     Paused,
     PayloadSkipped,
     RestAlone,
@@ -191,9 +190,9 @@ impl TroubleKind {
             Behind | BotDisplaced | Bypassed | ClientSlow | Commands | CopiedData
             | DeployFailed | Disk | DiskSlow | Draining | EventsOmitted | FewNodes | FewVoters
             | Flapping | Format | HistoryUnsaved | Leader | LinkDown | LinkSlow | Log
-            | NewRelease | NewSessions | NoApi | Note | OpenPort | Paused | PayloadSkipped
-            | RestAlone | RestBanned | RestInvalid | ResumeRefused | SameName | SmallBuffer
-            | Starved | StaysWithData | Store | WebhookFails | Unknown => plain,
+            | NewRelease | NewSessions | NoApi | Note | Paused | PayloadSkipped | RestAlone
+            | RestBanned | RestInvalid | ResumeRefused | SameName | SmallBuffer | Starved
+            | StaysWithData | Store | WebhookFails | Unknown => plain,
         }
     }
 

@@ -25,7 +25,7 @@ pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
     /// `starved`, `botCrashes`, `botSilent`, `botDisplaced`, `clientSlow`, `botStopped`, `copyFailed`, `newRelease`,
     /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, `webhookFails`,
-    /// `openPort`, `historyUnsaved`, `shardsFail`, `sameName`, `smallBuffer`, `commandsWithheld`, `restBypassed`, `readyWithheld`, or the kind of a path problem.
+    /// `historyUnsaved`, `shardsFail`, `sameName`, `smallBuffer`, `commandsWithheld`, `restBypassed`, `readyWithheld`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.
