@@ -50,7 +50,8 @@ FROM ${RUNTIME_IMAGE}
 COPY --from=build /image/usr /usr
 # Owned by the user, so that a fresh volume is too.
 COPY --from=build --chown=65532:65532 /image/var/lib/apolo /var/lib/apolo
-ENV APOLO_DATA_DIR=/var/lib/apolo APOLO_LOG_FORMAT=json
+# By default, the HTTP port listens on loopback, which a published port does not reach.
+ENV APOLO_DATA_DIR=/var/lib/apolo APOLO_LOG_FORMAT=json APOLO_HTTP_ADDR=0.0.0.0:3000
 USER 65532:65532
 WORKDIR /var/lib/apolo
 VOLUME /var/lib/apolo

@@ -151,8 +151,9 @@ impl Row {
     async fn host(self, is_aged: bool) -> Result<Hosted, Failure> {
         let notes = NamedTempFile::new()?;
         let command = self.command(notes.path())?;
+        let flags = ["--bot-moves=always", "--repeats=on", "--"];
         let flags: Vec<&str> =
-            ["--"].into_iter().chain(command.iter().map(String::as_str)).collect();
+            flags.into_iter().chain(command.iter().map(String::as_str)).collect();
         let count = if self.loses_machine { NODES } else { 1 };
         let simulator = self.simulator().await?;
         let cluster = Cluster::start(simulator, count, self.shards as usize, &flags).await?;

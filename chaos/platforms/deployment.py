@@ -14,7 +14,8 @@ class Deployment(OnKubernetes):
     def install(self) -> None:
         self.create_secrets()
         intents = "--set-literal settings.DISCORD_INTENTS=GUILDS,GUILD_MESSAGES,MESSAGE_CONTENT"
-        self.install_chart(f"--set 'app.enabled=true,app.image=my-bot:1,app.command={{node,bot.mjs}}' {intents}")
+        app = "app.enabled=true,app.image=my-bot:1,app.command={node,bot.mjs}"
+        self.install_chart(f"--set '{app},deployOrder=start-first,repeats=true' {intents}")
 
     def rollout(self) -> None:
         self.version += 1

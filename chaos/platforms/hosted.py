@@ -21,7 +21,8 @@ class Chart(OnKubernetes):
 
     def install(self) -> None:
         values = "hosted.image=my-bot:1,hosted.command={node,bot.mjs},hosted.webPort=3000,scaleInOrder=true"
-        self.install_chart(f"--set '{values}' --set-file hosted.token={self.token}")
+        choices = "deployOrder=start-first,repeats=true,holdCommands=2min"
+        self.install_chart(f"--set '{values},{choices}' --set-file hosted.token={self.token}")
 
     def update(self, tag: object) -> None:
         self.helm(f"upgrade apolo {CHART} --reuse-values --set hosted.image=my-bot:{tag}")
@@ -120,18 +121,19 @@ class Overlay(Chart):
 
     def update(self, tag: object) -> None:
         deploy = os.path.relpath(ROOT / "deploy/kubernetes", self.work)
+        settings = {"DISCORD_API": API, "APOLO_REPEATS": "on", "APOLO_HOLD_COMMANDS": "2min"}
         changes = {
-            "ConfigMap": {"op": "add", "path": "/data/DISCORD_API", "value": API},
-            "StatefulSet": {"op": "add", "path": "/spec/template/spec/containers/0/args", "value": ["npm", "start"]},
+            "ConfigMap": [{"op": "add", "path": f"/data/{name}", "value": value} for name, value in settings.items()],
+            "StatefulSet": [{"op": "add", "path": "/spec/template/spec/containers/0/args", "value": ["npm", "start"]}],
         }
         overlay = {
             "resources": [f"{deploy}/overlays/hosted"],
-            "components": [f"{deploy}/components/web"],
+            "components": [f"{deploy}/components/web", f"{deploy}/components/start-first"],
             "images": [
                 {"name": "apolo-bot", "newTag": "test"},
                 {"name": "your-bot", "newName": "my-bot", "newTag": str(tag)},
             ],
-            "patches": [{"target": {"kind": kind}, "patch": json.dumps([it])} for kind, it in changes.items()],
+            "patches": [{"target": {"kind": kind}, "patch": json.dumps(it)} for kind, it in changes.items()],
         }
         (self.work / "kustomization.yaml").write_text(json.dumps(overlay))
         self.kubectl(f"apply -k {self.work}")

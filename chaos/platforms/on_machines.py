@@ -9,6 +9,9 @@ from shell import ROOT, require, run, until
 from suite import Suite
 from users import API
 
+# The scenarios measure overlaps, moves and repeats.
+CHOICES = "APOLO_DEPLOY=start-first APOLO_BOT_MOVES=always APOLO_REPEATS=on"
+
 
 class OnMachines(Suite):
     FAULTS = ("lost_machine",)
@@ -56,6 +59,7 @@ class Compose(OnMachines):
         machine.run(f"""
             cd {self.work}/shared; docker load --input images.tar
             cp -r own-image /srv/bot; cp -r apolo/usr/local/bin/apolo ca .env /srv/bot/
+            printf '%s\n' {CHOICES} >>/srv/bot/.env
             chown -R 1000:1000 /srv/bot/ca""")
         self.update(machine, 1)
 
@@ -110,7 +114,7 @@ class Systemd(OnMachines):
             sed -i 's/node /node --env-file=.env /' /guest/srv/bot/package.json
             install -m 755 apolo/usr/local/bin/apolo /guest/usr/bin/apolo
             systemctl --root /guest mask docker.service docker.socket containerd.service timers.target""")
-        settings = f"[Service]\nEnvironment=VERSION=1 DISCORD_API={API}\n"
+        settings = f"[Service]\nEnvironment=VERSION=1 DISCORD_API={API} {CHOICES}\n"
         machine.write("/guest/etc/systemd/system/apolo-bot.service.d/test.conf", settings)
         self.start_daemon(machine)
         command = ["npm", "start", "--", *self.ODD_WORDS]

@@ -13,6 +13,8 @@ x-node: &node
     APOLO_PEERS: node-1,node-2,node-3
     APOLO_EXPECT: "3"
     APOLO_CA_DIR: /etc/apolo/ca
+    # For Prometheus and the published ports.
+    APOLO_HTTP_ADDR: 0.0.0.0:3000
     # For the containers of this project. Do not publish the port: it is not encrypted.
     APOLO_GATEWAY_ADDR: "[::]:7420"
     # `bot` holds events until your bot connects (compose.app.yaml); `none` lets them pass.

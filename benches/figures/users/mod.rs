@@ -1,5 +1,5 @@
-//! Measures what the users of a large discord.js bot feel in each trouble: on three nodes, with and without
-//! `--hold-commands`, and alone under a supervisor.
+//! Measures what the users of a large discord.js bot feel in each trouble: on three nodes that allow overlaps, moves
+//! and repeats, with and without `--hold-commands`, and alone under a supervisor.
 //!
 //! The three setups run side by side, each with a simulator of its own. `setup` causes the troubles, and `notes` counts.
 

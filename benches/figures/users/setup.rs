@@ -23,6 +23,9 @@ use crate::{
 /// Events of all kinds, besides the users' messages and commands.
 const EVENTS_PER_SECOND: f64 = 100.0;
 
+/// What the owner of a bot that keeps nothing on its machine allows.
+const CHOICES: [&str; 3] = ["--deploy=start-first", "--bot-moves=always", "--repeats=on"];
+
 /// How long two of the three nodes are down.
 const NO_QUORUM_FOR: Duration = Duration::from_secs(30);
 
@@ -126,8 +129,8 @@ impl Setup {
             Runner::Supervisor(supervisor)
         } else {
             let holds = (kind == SetupKind::HoldingCluster).then_some("--hold-commands=2min");
-            let flags = holds.into_iter().chain(["--"]).chain(command.iter().map(String::as_str));
-            let flags: Vec<_> = flags.collect();
+            let flags = CHOICES.into_iter().chain(holds).chain(["--"]);
+            let flags: Vec<_> = flags.chain(command.iter().map(String::as_str)).collect();
             Runner::Nodes(Cluster::start(discord, NODES, SHARDS as usize, &flags).await?.nodes)
         };
         Ok(Self { kind, runner, notes })

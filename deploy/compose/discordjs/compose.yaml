@@ -26,6 +26,8 @@ services:
       DISCORD_TOKEN: &token ${DISCORD_TOKEN:?set it to the token of your bot}
       # Must include the bot's intents. Without it, all that are not privileged.
       DISCORD_INTENTS: ${DISCORD_INTENTS:-}
+      # For the published port.
+      APOLO_HTTP_ADDR: 0.0.0.0:3000
       # For the containers of this project. Do not publish the port: it is not encrypted.
       APOLO_GATEWAY_ADDR: "[::]:7420"
     volumes: ["apolo:/var/lib/apolo"]

@@ -8,18 +8,19 @@ services:
       args:
         BOT_IMAGE: ${BOT_IMAGE:-my-bot}
         BOT_USER: ${BOT_USER:-1000:1000}
-    # On a single machine: [run, --, npm, start]
+    # On a single machine: [run, --, npm, start]. If the bot keeps nothing on its machine, add --bot-moves always.
     command: [join, node-1, node-2, node-3, --expect, "3", --ca-dir, /etc/apolo/ca, --, npm, start]
-    # The node has its machine's name and addresses, and the other nodes reach it on UDP 7400.
+    # The node has its machine's name and addresses, and the other nodes reach it on UDP 7400. Port 3000 stays on
+    # the machine's loopback.
     network_mode: host
     env_file: .env
     environment:
-      # The first machine with a new name tries the bot, and `apolo status` says whether the update may go on.
+      # A new name gets a trial, and `apolo status` says whether the update may go on.
       APOLO_BOT_RELEASE: ${BOT_RELEASE:-${BOT_IMAGE:-my-bot}}
     volumes: ["apolo:/var/lib/apolo", "./ca:/etc/apolo/ca:ro"]
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # The bot serves until another machine is ready. Docker's default of 10 s would kill it before.
+    # The bot and its node need more than Docker's default of 10 s. Raise this together with --stop-timeout.
     stop_grace_period: 90s
     # Also after a reboot.
     restart: unless-stopped

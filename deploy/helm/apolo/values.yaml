@@ -20,6 +20,14 @@ command: [apolo, join]
 replicas: 3
 expect: 3
 
+# stop-first: in an update, the bot's old process ends before the new one starts. start-first avoids that gap, for a bot
+# whose two processes may run side by side for some seconds. It applies to `hosted` and to `app`.
+deployOrder: stop-first
+# Whether the events that the bot may have read come again after a crash. A handler may then run twice.
+repeats: false
+# How long slash commands and buttons wait while the bot is away, such as 2min. See docs/held-commands.md for the limits.
+holdCommands: ""
+
 # More settings of `apolo join --help`, by the names of their environment variables. null removes one.
 settings:
   USERS_PER_SHARD: "100000"
@@ -53,6 +61,7 @@ secrets:
   botToken: ""
 
 # Your unchanged Node.js or Python bot. Its image becomes that of the nodes' pods, and the cluster runs it in one of them.
+# A pod keeps no files, so the bot moves between them (APOLO_BOT_MOVES=always).
 hosted:
   # Include the tag. The image needs no apolo.
   image: ""
@@ -87,7 +96,7 @@ app:
   env: []
   # More than one needs `settings.APOLO_SPARES: "on"`. The others then stand by.
   replicas: 1
-  # If the bot can report that it has got READY, an update stops the old process only then. It needs one replica.
+  # If the bot can report that it has got READY, a start-first update stops the old process only then. It needs one replica.
   readinessProbe: {}
   # Lets the bot reach the WebSocket API, which apolo-client needs for key-value data, jobs and messages.
   websocketApi: false

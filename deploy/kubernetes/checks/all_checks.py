@@ -20,6 +20,8 @@ OVERLAYS = [
     "checks/everything-app",
     "checks/namespaced",
     "checks/spares",
+    "checks/start-first",
+    "checks/hosted-start-first",
     "checks/exec",
     "checks/web",
 ]

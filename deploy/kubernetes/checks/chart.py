@@ -19,6 +19,7 @@ APP = ["--set", "app.enabled=true,app.image=your-bot:1.0.0"]
 HOSTED = ["--set", "hosted.image=your-bot:1.0.0,hosted.command={npm,start}"]
 SIDECAR = ["--set", "bot.enabled=true,bot.image=your-bot:1.0.0"]
 SPARES = ["--set", "settings.APOLO_SPARES=on,app.replicas=2"]
+START_FIRST = ["--set", "deployOrder=start-first"]
 PROBE = ["--set", "app.readinessProbe.httpGet.port=8080"]
 PRODUCTION = [
     *["--set", "replicas=5,expect=5,settings.APOLO_VOTERS=5,oneNodePerMachine=true"],
@@ -34,6 +35,23 @@ SAME = {
     "overlays/app": [*PRODUCTION, *APP],
     "overlays/consumer": [*PRODUCTION, *SIDECAR],
     "checks/spares": [*PRODUCTION, *APP, *SPARES],
+    "checks/start-first": [*PRODUCTION, *APP, *START_FIRST],
+    "checks/hosted-start-first": [*HOSTED, *START_FIRST],
+}
+
+# The settings that change how a bot is treated, with the values that set them. The others must be missing.
+CHOICES = ("APOLO_DEPLOY", "APOLO_BOT_MOVES", "APOLO_REPEATS", "APOLO_HOLD_COMMANDS")
+CHOSEN = {
+    "an app has apolo's defaults": (APP, {}),
+    "a hosted bot only moves": (HOSTED, {"APOLO_BOT_MOVES": "always"}),
+    "values choose the order, repeats and held commands": (
+        [*APP, *START_FIRST, "--set", "repeats=true,holdCommands=2min"],
+        {"APOLO_DEPLOY": "start-first", "APOLO_REPEATS": "on", "APOLO_HOLD_COMMANDS": "2min"},
+    ),
+    "settings do the same": (
+        [*HOSTED, "--set", "settings.APOLO_BOT_MOVES=never,settings.APOLO_HOLD_COMMANDS=1min"],
+        {"APOLO_BOT_MOVES": "never", "APOLO_HOLD_COMMANDS": "1min"},
+    ),
 }
 
 # What helm must refuse, with a part of what it has to say.
@@ -49,6 +67,8 @@ REFUSED = {
     "a hosted bot without an image": (["--set", "hosted.command={npm,start}"], "hosted.image"),
     "a hosted bot together with an app": ([*HOSTED, *APP], "run twice"),
     "two processes without spares": ([*APP, "--set", "app.replicas=2"], "APOLO_SPARES"),
+    "an overlap with spares": ([*APP, *SPARES, *START_FIRST], "a spare waits"),
+    "an order that there is not": (["--set", "deployOrder=auto"], "/deployOrder"),
     "a probe that a spare never passes": ([*APP, *SPARES, *PROBE], "app.readinessProbe"),
     "secrets of nothing": (["--set", "secrets.create=true"], "secrets.discordToken"),
     "the image's latest": (["--set", "image.tag=latest"], "/image/tag"),
@@ -78,12 +98,14 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
     yield "chart: everything", held(lambda: render(*everything))
     yield "chart: everything for an app", held(lambda: render(*app))
     yield "chart: a hosted bot with its token", held(lambda: render(*HOSTED, "--set", "hosted.token=a"))
-    yield "chart: an app with a probe", held(lambda: render(*APP, *PROBE))
+    yield "chart: an app with a probe", held(lambda: render(*APP, *START_FIRST, *PROBE))
     yield "chart: voice for a sidecar", rules_bot.voice_ports_closed(Manifests(render(*everything)))
     yield "chart: voice for an app", rules_bot.voice_ports_closed(Manifests(render(*app)))
     for overlay, options in SAME.items():
         built = Manifests(kustomize.build(found["kubectl"], here / overlay))
         yield f"chart: the same as {overlay}", differences(Manifests(render(*options)), built)
+    for name, (options, chosen) in CHOSEN.items():
+        yield f"chart: {name}", other_choices(Manifests(render(*options)), chosen)
     for name, options in {"sidecars": SIDECAR, "an app": APP, "a hosted bot": HOSTED}.items():
         yield (
             f"chart: {name} with the values of an older chart",
@@ -103,10 +125,17 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
         yield f"chart: refuses {name}", accepted(lambda options=options: render(*options), reason)
 
 
+def other_choices(manifests: Manifests, chosen: dict[str, str]) -> Iterator[str]:
+    found = {name: value for name, value in manifests.settings().items() if name in CHOICES}
+    if found != chosen:
+        yield f"the nodes have {found}, and should have {chosen}"
+
+
 def with_older_values(helm: str, chart: Path, options: list[str]) -> str:
     """Renders the chart as `helm upgrade --reuse-values` does: with the defaults of one that had no gateway."""
     values = yaml.load((chart / "values.yaml").read_text(), Loader)
     del values["app"], values["hosted"], values["settings"]["APOLO_GATEWAY_ADDR"]
+    del values["deployOrder"], values["repeats"], values["holdCommands"]
     del values["networkPolicy"]["gatewayClients"], values["networkPolicy"]["voice"]
     with tempfile.TemporaryDirectory() as directory:
         copy = shutil.copytree(chart, Path(directory) / "apolo")

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from .manifests import Loader, Object
-from .rules import GATEWAY_PORT
+from .rules import GATEWAY_PORT, HTTP_PORT
 
 
 def checks(directory: Path) -> Iterator[tuple[str, Iterator[str]]]:
@@ -20,6 +20,16 @@ def checks(directory: Path) -> Iterator[tuple[str, Iterator[str]]]:
     others = [services("discordjs/compose.yaml")["apolo"], services("own-image/compose.yaml")["bot"]]
     graces = (it.get("stop_grace_period") for it in [*nodes.values(), *others])
     yield "compose: a node has 90 s to stop", (f"a node has {it}" for it in graces if it != "90s")
+    yield "compose: only a published port 3000 has an address", misaddressed(*nodes.values(), *others)
+
+
+def misaddressed(*nodes: Object) -> Iterator[str]:
+    """A published port does not reach the container's loopback. On the host's network, any other address is public."""
+    for node in nodes:
+        is_published = any(port.endswith(f":{HTTP_PORT}") for port in node.get("ports", []))
+        address = node["environment"].get("APOLO_HTTP_ADDR")
+        if address != (f"0.0.0.0:{HTTP_PORT}" if is_published else None):
+            yield f"a node with the ports {node.get('ports', [])} has APOLO_HTTP_ADDR {address}"
 
 
 def unreached_alone(services: Object) -> Iterator[str]:

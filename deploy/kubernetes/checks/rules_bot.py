@@ -76,16 +76,22 @@ def one_process_runs_the_bot(m: Manifests) -> Iterator[str]:
 
 @rule
 def updates_of_the_bot_fit_the_takeover(m: Manifests) -> Iterator[str]:
-    """A process that takes over needs the old one until it has its guilds. A spare gets none until the old one ends."""
+    """Two processes run side by side only under start-first, where the new one needs the old one until it has its
+    guilds. A spare gets none until the old one ends."""
+    starts_first = m.settings().get("APOLO_DEPLOY") == "start-first"
     for bot in m.of("Deployment"):
         strategy = bot["spec"].get("strategy", {})
         rolling = strategy.get("rollingUpdate", {})
         recreates = strategy.get("type") == "Recreate"
         if recreates and rolling:
             yield f"{title(bot)} has rollingUpdate with Recreate, which Kubernetes refuses"
-        if has_spares(m) and not recreates and rolling.get("maxSurge") != 0:
+        if not starts_first:
+            if not recreates:
+                yield f"{title(bot)} starts the new process beside the old one, and APOLO_DEPLOY is not start-first"
+            continue
+        if has_spares(m):
             yield f"{title(bot)} waits for a new process, which as a spare waits for the old one"
-        if not has_spares(m) and (recreates or rolling.get("maxUnavailable") != 0):
+        if recreates or rolling.get("maxUnavailable") != 0:
             yield f"{title(bot)} stops the old process before the new one runs"
         [container] = bot["spec"]["template"]["spec"]["containers"]
         if "readinessProbe" not in container and bot["spec"].get("minReadySeconds", 0) < 10:

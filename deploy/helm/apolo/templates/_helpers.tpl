@@ -78,6 +78,11 @@ securityContext:
 {{- if has (.Values.settings.APOLO_SPARES | toString | lower) (list "on" "true" "yes" "1") }}true{{ end -}}
 {{- end -}}
 
+{{/* Not empty if the bot's new process starts beside the old one. */}}
+{{- define "apolo.startsFirst" -}}
+{{- if has "start-first" (list .Values.deployOrder .Values.settings.APOLO_DEPLOY) }}true{{ end -}}
+{{- end -}}
+
 {{/* All addresses outside of private networks, as NetworkPolicy peers. */}}
 {{- define "apolo.public" -}}
 - ipBlock:
@@ -163,6 +168,9 @@ cluster to ask, as in `helm template`, an autoscaler's number is not known and n
 {{- end -}}
 {{- if and (gt (include "apolo.appReplicas" . | int) 1) (not (include "apolo.spares" .)) -}}
 {{- fail "app.replicas above 1 needs settings.APOLO_SPARES=on, or the processes take the events away from each other" -}}
+{{- end -}}
+{{- if and (include "apolo.startsFirst" .) (include "apolo.spares" .) -}}
+{{- fail "deployOrder=start-first excludes settings.APOLO_SPARES=on: a spare waits until the old process has ended" -}}
 {{- end -}}
 {{- if and (gt (include "apolo.appReplicas" . | int) 1) .Values.app.readinessProbe -}}
 {{- fail "app.readinessProbe needs app.replicas=1: a spare gets no READY, so the rollout would never end" -}}

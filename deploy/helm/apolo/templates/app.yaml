@@ -10,14 +10,14 @@ spec:
   replicas: {{ include "apolo.appReplicas" . }}
   selector:
     matchLabels: {{- include "apolo.appPods" . | nindent 6 }}
+  {{- if include "apolo.startsFirst" . }}
   strategy:
-    {{- if include "apolo.spares" . }}
-    type: Recreate
-    {{- else }}
     type: RollingUpdate
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
-    {{- end }}
   minReadySeconds: {{ if .Values.app.readinessProbe }}0{{ else }}10{{ end }}
+  {{- else }}
+  strategy: { type: Recreate }
+  {{- end }}
   revisionHistoryLimit: 5
   template:
     metadata:

@@ -16,9 +16,18 @@ data:
   APOLO_BOT_ADDR: "[::]:3001"
   {{- end }}
   {{- $settings := deepCopy .Values.settings }}
+  {{- if include "apolo.startsFirst" . }}
+  {{- $_ := set $settings "APOLO_DEPLOY" "start-first" }}
+  {{- end }}
+  {{- if .Values.repeats }}
+  {{- $_ := set $settings "APOLO_REPEATS" "on" }}
+  {{- end }}
+  {{- with .Values.holdCommands }}
+  {{- $_ := set $settings "APOLO_HOLD_COMMANDS" . }}
+  {{- end }}
   {{- if (.Values.hosted).image }}
   {{- $_ := set $settings "APOLO_HTTP_ADDR" (printf "[::]:%s" (include "apolo.httpPort" .)) }}
-  {{- $_ := set $settings "APOLO_HOLD_COMMANDS" ($settings.APOLO_HOLD_COMMANDS | default "2min") }}
+  {{- $_ := set $settings "APOLO_BOT_MOVES" ($settings.APOLO_BOT_MOVES | default "always") }}
   {{- with .Values.hosted.webPort }}
   {{- $_ := set $settings "APOLO_WEB_FORWARD" (printf "7480:%d" (int .)) }}
   {{- end }}

@@ -3,4 +3,4 @@ kind: ConfigMap
 metadata:
   name: apolo-config
 data:
-  APOLO_SPARES: "on"
+  APOLO_DEPLOY: start-first

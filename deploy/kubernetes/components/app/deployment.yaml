@@ -9,13 +9,8 @@ spec:
   replicas: 1
   selector:
     matchLabels: { app: apolo-app }
-  # The old process answers until the new one has its guilds, so it is stopped last.
-  strategy:
-    type: RollingUpdate
-    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
-  # Without a readiness probe, this is the time that the new process has to take over. The timers of both processes run
-  # meanwhile, so it is short. If your bot can report that it has got READY, add a probe.
-  minReadySeconds: 10
+  # The old process ends before the new one starts, and events wait in between. components/start-first avoids that gap.
+  strategy: { type: Recreate }
   revisionHistoryLimit: 5
   template:
     metadata:

@@ -8,7 +8,10 @@ patches:
   - target: { kind: ConfigMap, name: apolo-config }
     patch: |
       - { op: add, path: /data/APOLO_HTTP_ADDR, value: "[::]:7430" }
-      - { op: add, path: /data/APOLO_HOLD_COMMANDS, value: 2min }
+  # A pod keeps no files, so the bot may run in any.
+  - target: { kind: ConfigMap, name: apolo-config }
+    patch: |
+      - { op: add, path: /data/APOLO_BOT_MOVES, value: always }
   - target: { kind: StatefulSet, name: apolo-bot }
     patch: |
       - { op: replace, path: /spec/template/spec/containers/0/ports/0/containerPort, value: 7430 }

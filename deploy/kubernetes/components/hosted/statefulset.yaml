@@ -5,7 +5,7 @@ metadata:
 spec:
   template:
     spec:
-      # A node that stops lets the bot serve until it is ready in another pod.
+      # A node that stops first moves the bot to another pod. Raise this together with APOLO_STOP_TIMEOUT.
       terminationGracePeriodSeconds: 90
       initContainers:
         # The binary is static, so it runs in any image.

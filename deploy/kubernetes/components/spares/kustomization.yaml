@@ -1,5 +1,5 @@
 # For components/app: a new process of the bot waits until the running one ends, instead of taking over. A second
-# replica stands by.
+# replica stands by. Do not add components/start-first: its update would wait for a READY that a spare does not get.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -10,7 +10,6 @@ patches:
         name: apolo-config
       data:
         APOLO_SPARES: "on"
-  # A rolling update would wait for a READY that the new process gets only when the old one has ended.
   - patch: |
       apiVersion: apps/v1
       kind: Deployment
@@ -18,7 +17,6 @@ patches:
         name: apolo-app
       spec:
         replicas: 2
-        strategy: { type: Recreate, rollingUpdate: null }
         template:
           spec:
             # A spare on the same machine would be lost together with the running process.
