@@ -36,6 +36,9 @@ const BOT_DATA: &str = "bot-data.json";
 /// Has the id of the last git commit of the bot that has passed a trial on the node.
 pub const PASSED_COMMIT: &str = "passed-commit";
 
+/// Names the last stop of the bot that `apolo ship` has made, and is locked while that ship runs.
+pub const SHIP_STOP: &str = "ship-stop";
+
 /// Has the addresses at which a node that has joined with a token has last met the other members.
 pub const KNOWN_MEMBERS: &str = "known-members";
 
@@ -166,6 +169,7 @@ pub fn is_ours(name: &str) -> bool {
             KNOWN_MEMBERS,
             FORMER_GUILDS,
             PASSED_COMMIT,
+            SHIP_STOP,
             "apolo.sock",
             "ca",
             "guilds",

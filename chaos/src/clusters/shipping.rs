@@ -58,7 +58,8 @@ pub async fn measure(report: impl Fn(&ShipFigures)) -> Result<(), String> {
         discord.recommended_shards = ShardTotal::new(9).expect("a valid total");
         discord.guilds = 9 * 20;
     };
-    let flags = format!("{PATIENT} --bot-shards 9");
+    let flags =
+        format!("{PATIENT} --deploy=start-first --bot-moves=always --repeats=on --bot-shards 9");
     let mut rig = Rig::with_discord(&flags, nine_shards).await.ok_or("a tool is missing")?;
     rig.machines.stop_writing();
     // Version 0.6.0 does not give the node's `PATH` to a build.

@@ -186,6 +186,15 @@ impl ApiClient {
         self.ask(Method::POST, &format!("deploy{only}{query}"), None).await
     }
 
+    /// Ends `apolo stop`. Of the options, only the limit of the login counts.
+    pub(super) async fn start(
+        &self,
+        options: DeployOptions,
+    ) -> Result<ChangeResult, CommandFailure> {
+        let query = options.timeout_ms.map(|ms| format!("?timeoutMs={ms}")).unwrap_or_default();
+        self.ask(Method::POST, &format!("start{query}"), None).await
+    }
+
     /// Gets the resource at a path below `/api/v1/`.
     pub(super) async fn get<T: DeserializeOwned>(
         &self,

@@ -29,6 +29,7 @@ mod own_bot;
 mod own_deploys;
 mod recover;
 mod rest;
+mod ship_stop;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulated;
@@ -61,6 +62,8 @@ pub(crate) use own_deploys::Replacement;
 #[cfg(feature = "cli")]
 pub(crate) use recover::recover_with_warning;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
+#[cfg(feature = "cli")]
+pub(crate) use ship_stop::ShipStop;
 #[doc(hidden)]
 pub use start::cluster_config::ClusterConfigError as FactsError;
 pub use start::cluster_config::ClusterConfigError;

@@ -88,6 +88,7 @@ impl CopyRunner {
                 never = describe, if is_host => never,
                 never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => never,
                 never = inspect, if is_host => never,
+                never = Box::pin(runner.end_abandoned_stops()) => never,
             }
         };
         let node = async {
@@ -154,6 +155,11 @@ impl CopyRunner {
                 never = self.supervisor.replace_on_request(&self.host, id, bot) => never,
             }
         }
+    }
+
+    async fn end_abandoned_stops(&self) -> ! {
+        let Some(node) = &self.supervisor.node else { pending::<!>().await };
+        self.host.end_abandoned_stops(&node.data_dir).await
     }
 
     async fn deploy_on_request(&self) -> ! {

@@ -109,6 +109,7 @@ pub(super) async fn measure(
         };
         if pid != meter.pid {
             let mut usage = CopyUsage::default();
+            usage.pid = pid;
             usage.memory_limit_bytes = memory_limit_bytes;
             usage.renewals = meter.usage.renewals;
             usage.commit = pid.and_then(|it| supervisor.launcher.commit(it));

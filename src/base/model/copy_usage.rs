@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CopyUsage {
+    /// Its id on its machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pid: Option<u32>,
     /// How long it has run, in milliseconds.
     pub uptime_ms: u64,
     /// Its memory. Only Linux shows this, and the processor time.

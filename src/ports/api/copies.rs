@@ -27,6 +27,8 @@ pub struct CopiesView {
     pub deploy: u32,
     /// Why that deploy has stopped.
     pub deploy_failure: Option<String>,
+    /// How often the bot has been stopped or started again.
+    pub switches: u32,
     /// Warnings about the bot itself, such as a data file that it changes, or code that differs between machines.
     pub warnings: Vec<String>,
     /// Where the bot stays with its data, and because of which files. This needs no action.

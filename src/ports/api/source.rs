@@ -171,6 +171,8 @@ pub enum ChangeRequest {
     Leave,
     /// Replaces the processes of the bot's copies, one by one.
     Deploy(DeployOptions),
+    /// Ends the warnings about failed deploys, and replaces no process.
+    KeepProcesses,
     /// Ends the bot's processes, while the shards stay connected.
     Stop,
     /// Starts them again.

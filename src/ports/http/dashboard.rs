@@ -39,6 +39,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /api/v1/new-session[/SHARD]  POST: end the session of a shard, or of all, and identify anew
 /api/v1/reshard       POST: change the shards while the bot runs; also /api/v1/reshard/abort and /end-calls
 /api/v1/deploy        POST: replace the bot's copies one by one
+/api/v1/deploy/keep   POST: keep the processes that have survived a failed deploy, and end its warning
 /api/v1/deploy/BOT_SHARD  POST: replace one of them; GET: how far that has come
 /api/v1/stop          POST: end the bot's processes, while the shards stay connected
 /api/v1/start[/NODE]  POST: start them again, where they were or on this node

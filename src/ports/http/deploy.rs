@@ -30,6 +30,7 @@ pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/api/v1/deploy", post(deploy_all))
         .route("/api/v1/start", post(start))
+        .route("/api/v1/deploy/keep", post(keep))
         .route("/api/v1/deploy/{botShard}", post(deploy_one).get(show_one))
 }
 
@@ -74,6 +75,13 @@ async fn deploy_one(
         Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
     };
     answer(shared.0.source.operations().replacement(bot_shard, request).await)
+}
+
+async fn keep((shared, kind, headers): CallerContext) -> Response {
+    if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
+        return refused;
+    }
+    answer(shared.0.source.operations().change(ChangeRequest::KeepProcesses).await)
 }
 
 /// This needs the same permission as changes, because a failure may quote the bot's errors.

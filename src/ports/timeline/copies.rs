@@ -116,6 +116,10 @@ fn why_stopped(state: &State, id: CopyId, copy: &BotCopy) -> String {
 
 fn of_the_deploy(old: &Copies, new: &Copies) -> Vec<String> {
     let (number, has_begun) = (new.deploy, new.deploy != old.deploy);
+    let outdated = new.placed.values().filter(|copy| new.is_outdated(copy));
+    if has_begun && !new.placed.is_empty() && outdated.count() == 0 {
+        return vec![format!("deploy {number} keeps the processes that run")];
+    }
     let has_ended = (has_begun || old.deploying().is_some()) && new.deploying().is_none();
     let end = new
         .deploy_failure

@@ -79,7 +79,7 @@ pub(super) async fn interrupt(
 
 /// A cluster whose builds take a second, after its first run.
 pub(super) async fn shipped() -> Option<Rig> {
-    let mut rig = Rig::new(PATIENT).await?;
+    let mut rig = Rig::new(&allowing_all()).await?;
     rig.push("echo 1 >pause");
     rig.ship(0, &rig.arguments()).await;
     Some(rig)

@@ -1,6 +1,7 @@
 //! Tests `apolo ship` with three nodes, a real bot, git and sshd.
 
 mod interrupted;
+mod one_machine;
 mod recipes;
 mod rules;
 mod stages;
@@ -12,12 +13,17 @@ use harness::{
     shipping::{Rig, sh},
 };
 
+/// For the tests of overlaps and moves, in which no message may be lost.
+fn allowing_all() -> String {
+    format!("{PATIENT} --deploy=start-first --bot-moves=always --repeats=on")
+}
+
 /// For a run that uses what the first one has remembered.
 const AGAIN: &[&str] = &[];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_reaches_a_machine_that_was_off_and_a_broken_one_leaves_no_trace() {
-    let Some(mut rig) = Rig::new(PATIENT).await else { return };
+    let Some(mut rig) = Rig::new(&allowing_all()).await else { return };
     let at = rig.machines.places(0).await[0];
     let off = (at + 1) % 3;
     rig.stop_sshd(off);

@@ -14,7 +14,7 @@ const OWNER: &str = "123456789012345678";
 
 /// Each machine remembers the arguments, as the recipes ask.
 async fn prepared() -> Option<Rig> {
-    let rig = Rig::new(PATIENT).await?;
+    let rig = Rig::new(&allowing_all()).await?;
     for nth in 0..3 {
         let line = format!("cd {} && apolo ship", rig.machines.folder(nth).display());
         let mut ssh = Command::new(rig.home.join("client/ssh"));

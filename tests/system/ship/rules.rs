@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_run_that_cannot_work_says_why_and_leaves_the_folders_as_they_were() {
-    let Some(mut rig) = Rig::new(PATIENT).await else { return };
+    let Some(mut rig) = Rig::new(&allowing_all()).await else { return };
     let (all, at) = (rig.arguments(), rig.machines.places(0).await[0]);
     let (bot, idle) = (rig.machines.folder(at), rig.machines.folder((at + 1) % 3));
     let fails = async |rig: &Rig, more: &[&str], cause: &str| {
@@ -50,7 +50,9 @@ async fn a_run_that_cannot_work_says_why_and_leaves_the_folders_as_they_were() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn tags_force_pushes_submodules_and_rollbacks_reach_every_machine() {
-    let Some(mut rig) = Rig::new(&format!("{PATIENT} --bot-shards 2")).await else { return };
+    let Some(mut rig) = Rig::new(&format!("{} --bot-shards 2", allowing_all())).await else {
+        return;
+    };
     sh(&rig.home, "printf '[protocol \"file\"]\\nallow = always' >.gitconfig");
     sh(&rig.home, "git init -q part; cd part; touch code; git add code; git commit -qm code");
     rig.push("git -c protocol.file.allow=always submodule -q add ../part");
@@ -82,7 +84,7 @@ async fn tags_force_pushes_submodules_and_rollbacks_reach_every_machine() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn only_its_own_drains_are_ended_and_a_node_with_a_copy_is_never_drained() {
-    let Some(mut rig) = Rig::new(PATIENT).await else { return };
+    let Some(mut rig) = Rig::new(&allowing_all()).await else { return };
     let at = rig.machines.places(0).await[0];
     let [owners, failing] = [1, 2].map(|it| (at + it) % 3);
     rig.machines.succeed(at, &format!("apolo drain {}", name(owners)));

@@ -12,7 +12,10 @@ async fn the_wait_for_code_that_never_logs_in_ends_with_the_timeout_or_the_comma
     rig.push("echo 3600 >slow");
 
     let said = rig.ship(1, &["--timeout=5"]).await;
-    assert!(said.contains("not ready after 5 s") && !said.contains("stopping the bot"), "{said}");
+    assert!(
+        said.contains("not logged in within 5 s") && !said.contains("stopping the bot"),
+        "{said}"
+    );
     assert_eq!(rig.versions(), [2; 3]);
 
     interrupt(&mut rig, AGAIN, "BOT| 1 of 1: replacing", Mishap::Command).await;
@@ -27,8 +30,7 @@ async fn the_wait_for_code_that_never_logs_in_ends_with_the_timeout_or_the_comma
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_bot_without_its_old_process_stays_stopped_until_the_old_code_is_built() {
-    let Some(mut rig) = Rig::new(&format!("{PATIENT} --deploy stop-first --bot-moves never")).await
-    else {
+    let Some(mut rig) = Rig::new(PATIENT).await else {
         return;
     };
     let at = rig.machines.places(0).await[0];

@@ -25,6 +25,12 @@ pub(super) struct Cluster {
     /// Whether all nodes, and the apolo that has asked them, can replace a single process. Version 0.6.0 can't.
     #[serde(default)]
     pub(super) can_replace: bool,
+    /// Whether they can also keep a process that has survived a failed deploy. Version 0.7.0 can't.
+    #[serde(default)]
+    pub(super) can_keep: bool,
+    /// How often the bot has been stopped or started again.
+    #[serde(default)]
+    pub(super) switches: u32,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,9 +61,12 @@ pub(super) struct PlacedCopy {
     pub(super) starts: (u64, u32),
     /// The commit from which its process has started, if it is ready and its node says so.
     pub(super) commit: Option<Commit>,
-    /// How long its process has run at least.
+    /// The id of its process, if it has one and its node says so.
     #[serde(default)]
-    pub(super) uptime_ms: u64,
+    pub(super) pid: Option<u32>,
+    /// Whether its node has ended a deploy with a failure, which the status still shows.
+    #[serde(default)]
+    pub(super) has_failed_deploy: bool,
     /// Whether the last deploy has not replaced it.
     #[serde(default)]
     pub(super) is_outdated: bool,
@@ -66,6 +75,19 @@ pub(super) struct PlacedCopy {
     pub(super) is_on_trial: bool,
     #[serde(default)]
     pub(super) trial_failure: Option<String>,
+}
+
+impl PlacedCopy {
+    /// Whether both have one and the same process.
+    pub(super) fn has_process_of(&self, other: &Self) -> bool {
+        self.pid.is_some()
+            && (&self.node, self.starts, self.pid) == (&other.node, other.starts, other.pid)
+    }
+
+    fn has_ended_since(&self, earlier: &Self) -> bool {
+        let place = |copy: &Self| (copy.node.clone(), copy.bot_shard, copy.starts.0);
+        place(self) == place(earlier) && self.starts.1 > earlier.starts.1
+    }
 }
 
 impl Cluster {
@@ -97,7 +119,9 @@ impl Cluster {
                 is_replaced: is_ending(row) && rivals.any(|it| !is_ending(it)),
                 starts: (boot, row.restarts),
                 commit: usage.and_then(|it| it.commit.clone()?.try_into().ok()),
-                uptime_ms: row.usage.as_ref().map_or(0, |usage| usage.uptime_ms),
+                pid: row.usage.as_ref().and_then(|usage| usage.pid),
+                has_failed_deploy: row.outdated && bot.deploy_failure.is_some()
+                    || row.usage.as_ref().is_some_and(|usage| usage.deploy_failure.is_some()),
                 is_outdated: row.outdated,
                 is_on_trial: row.usage.as_ref().is_some_and(|usage| usage.on_trial),
                 trial_failure: row.usage.as_ref().and_then(|usage| usage.trial_failure.clone()),
@@ -110,6 +134,8 @@ impl Cluster {
             deploy: bot.deploy,
             is_stopped: bot.stopped,
             can_replace: view.format >= Format::BOT_DATA,
+            can_keep: view.format >= Format::HOMES,
+            switches: bot.switches,
             has_failed_host: view.troubles.iter().any(|it| it.kind() == TroubleKind::CopyFailed),
         }
     }
@@ -180,12 +206,29 @@ impl Cluster {
         noted.into_iter().chain(running).find(is_proved)
     }
 
-    /// Whether a deploy of `tried` that began so long ago has left the bot on this node, and without any older process.
-    pub(super) fn has_lost_old_code(&self, tried: &Commit, began_ms_ago: u64) -> bool {
-        let is_old = |copy: &PlacedCopy| {
-            copy.uptime_ms > began_ms_ago || copy.commit.as_ref().is_some_and(|own| own != tried)
+    /// Whether the bot has stayed on this node, without any of the processes that it had at the earlier look.
+    pub(super) fn has_lost_processes_of(&self, earlier: &Self) -> bool {
+        let has_survived = |copy: &PlacedCopy| {
+            earlier.running().any(|old| match old.pid {
+                Some(_) => old.has_process_of(copy),
+                // A node of version 0.7.0 tells only the commit.
+                None => old.commit.is_some() && old.commit == copy.commit,
+            })
         };
-        self.running_here().next().is_some() && !self.running().any(is_old)
+        self.running_here().next().is_some() && !self.running().any(has_survived)
+    }
+
+    /// The first of these copies whose process has ended by itself since the earlier look.
+    pub(super) fn first_ended<'a>(
+        mut copies: impl Iterator<Item = &'a PlacedCopy>,
+        earlier: &Self,
+    ) -> Option<&'a PlacedCopy> {
+        copies.find(|copy| earlier.running().any(|old| copy.has_ended_since(old)))
+    }
+
+    /// Whether the status blames the code in a folder.
+    pub(super) fn has_failure(&self) -> bool {
+        self.has_failed_host || self.running().any(|copy| copy.has_failed_deploy)
     }
 
     /// Whether a process of the bot has started, or was tried, since the earlier look.
@@ -278,11 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn the_old_code_is_lost_only_if_no_older_process_runs_and_the_bot_has_stayed() {
-        let is_lost = |copy| with_copy(copy).has_lost_old_code(&commit("2"), 4_000);
+    fn the_old_processes_are_lost_only_if_none_runs_and_the_bot_has_stayed() {
+        let with = |node, pid| with_copy(PlacedCopy { pid, ..copy(node, None) });
+        let is_lost = |node, pid| with(node, pid).has_lost_processes_of(&with("a", Some(1)));
 
-        assert!(is_lost(copy("a", None)) && is_lost(copy("a", Some("2"))));
-        assert!(!is_lost(copy("a", Some("1"))) && !is_lost(copy("b", None)));
-        assert!(!is_lost(PlacedCopy { uptime_ms: 5_000, ..copy("a", None) }));
+        assert!(is_lost("a", None) && is_lost("a", Some(2)));
+        assert!(!is_lost("a", Some(1)) && !is_lost("b", Some(2)));
     }
 }

@@ -15,6 +15,9 @@ use super::{machine::program, protocol::Commit};
 const PLAIN_INDEX: [&str; 6] =
     ["-c", "core.sparseCheckout=false", "-c", "core.splitIndex=false", "-c", "core.fsmonitor="];
 
+#[cfg(test)]
+thread_local!(static COMMANDS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
+
 /// git in one folder.
 #[derive(Clone, Debug)]
 pub(super) struct Git {
@@ -37,12 +40,19 @@ impl Git {
     }
 
     pub(super) fn command(&self, words: &[impl AsRef<OsStr>]) -> Command {
+        #[cfg(test)]
+        COMMANDS.set(COMMANDS.get() + 1);
         let mut command = program::command("git", &self.folder);
         if let Some(index) = &self.index {
             command.env("GIT_INDEX_FILE", index).args(PLAIN_INDEX);
         }
         command.args(words);
         command
+    }
+
+    #[cfg(test)]
+    pub(super) fn commands_on_this_thread() -> usize {
+        COMMANDS.get()
     }
 
     /// What git has printed, or its error in one line.

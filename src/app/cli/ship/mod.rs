@@ -13,7 +13,8 @@
 //!   connection breaks.
 //! - A machine that lacks the commit is drained, unless it has a copy of the bot.
 //! - No file that differs from `HEAD` is removed or overwritten. Only lock files are reset.
-//! - If a failed run leaves the bot stopped, its last line says so.
+//! - The way back keeps a process that has survived, and otherwise starts the old code once.
+//! - A stop that a run has made ends with that run, even if it is killed. If it leaves the bot stopped, its last line says so.
 //!
 //! The nodes never choose or fetch code: all of this needs a login on the machine.
 
@@ -48,6 +49,9 @@ use protocol::{BuildSettings, Revision};
 /// The exit status if the commit runs, but some machines lack it.
 const INCOMPLETE: u8 = 2;
 
+/// The time limit of a step without `--timeout`.
+const TIMEOUT: Duration = Duration::from_mins(15);
+
 /// A longer `--timeout` is a mistake.
 const TIMEOUT_SECONDS_MAX: u64 = 24 * 60 * 60;
 
@@ -58,7 +62,8 @@ first built and deployed on one machine that runs the bot, and then on the
 others. If it fails, the changed machines go back. A machine that lacks it is
 drained.
 
---check runs here, with SHIP_COMMIT, SHIP_NODE and SHIP_BOT_SHARDS set.
+--check runs here, with SHIP_COMMIT, SHIP_NODE and SHIP_BOT_SHARDS set. The
+commit also fails if the bot ends during the check.
 
 In a git folder, --build and the machines are remembered for the next time.
 With no build given or remembered, the one that has last passed is used.
@@ -91,9 +96,9 @@ pub(super) struct Arguments {
     /// Stop the bot before the first build, and start it afterwards
     #[arg(long)]
     stop: bool,
-    /// Time limit of each fetch and build, and of each start of the bot
-    #[arg(long, value_name = "SECONDS", default_value_t = 900, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
-    timeout: u64,
+    /// Time limit of each fetch and build, and of each start of the bot [default: 900, and for a login three times the last good one]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
+    timeout: Option<u64>,
     /// Carry out the steps that arrive on stdin: for `apolo ship` on another machine
     #[arg(long, hide = true, exclusive = true)]
     steps: bool,
@@ -126,7 +131,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let settings = BuildSettings {
         command: build.unwrap_or_default(),
         is_chosen: has_build,
-        limit: Duration::from_secs(timeout),
+        limit: timeout.map_or(TIMEOUT, Duration::from_secs),
+        login_limit: timeout.map(Duration::from_secs),
     };
     let mut links = Links::new(machines, settings);
     let labels = links.labels();
@@ -204,7 +210,9 @@ fn advice(WayBack { commit, broken, bot }: &WayBack) -> String {
         BotLeft::Started => code,
         BotLeft::Stopped => format!("{code}\nThe bot is stopped: run `apolo start`."),
         BotLeft::Unknown => {
-            format!("{code}\nThe bot may be stopped: once its node is back, run `apolo start`.")
+            format!(
+                "{code}\nThe bot may be stopped. If it does not start once its node is back, run `apolo start`."
+            )
         }
     }
 }

@@ -37,6 +37,9 @@ pub(super) struct BuildSettings {
     pub(super) is_chosen: bool,
     /// The time limit of each fetch and build, and of each process's start.
     pub(super) limit: Duration,
+    /// The same, if the owner has set it. Otherwise the node limits a new process's login by the last good start.
+    #[serde(default)]
+    pub(super) login_limit: Option<Duration>,
 }
 
 impl BuildSettings {
@@ -69,9 +72,11 @@ pub(super) enum Step {
     ReplaceNext {
         is_urgent: bool,
     },
+    /// Ends the warnings about failed deploys, and replaces no process. Needs [`Cluster::can_keep`].
+    KeepProcesses,
     /// Ends `apolo stop`, and gives the bot the trial of a deploy.
     Start,
-    /// Returns to the last commit that passed. If a deploy has ended the old process, the bot is stopped meanwhile.
+    /// Returns to the last commit that passed. If a deploy has left only a failed process, the bot is stopped meanwhile.
     GoBack(BotStop),
     /// Brings a commit that has passed into the folder, or goes back. Answers whether that needed a build.
     Update(Release),

@@ -25,6 +25,7 @@ pub(in crate::app::node) async fn change(
         ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
         ChangeRequest::Stop => return super::copies::switch(raft, true).await,
         ChangeRequest::StartOn { node } => return super::data::start_on(raft, &node).await,
+        ChangeRequest::KeepProcesses => return super::copies::keep_processes(raft).await,
         ChangeRequest::Deploy(_)
         | ChangeRequest::Start { .. }
         | ChangeRequest::Leave

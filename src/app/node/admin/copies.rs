@@ -76,6 +76,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         rows,
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
+        switches: state.bot_stop().switches,
         warnings: super::findings::warnings(state, FileNames::Hidden),
         stay: None,
         awaited_node: super::data::awaited_node(state),
@@ -160,6 +161,20 @@ pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResu
         Ok(_) => {
             Err("another deploy is under way; `apolo status` shows how far it has come".to_owned())
         }
+        Err(error) => Err(no_outcome(&error)),
+    }
+}
+
+/// Ends the warnings about failed deploys, and keeps the processes that run. The folders have their code again.
+pub(super) async fn keep_processes(raft: &RaftHandle) -> Result<ChangeResult, String> {
+    let state = raft.states().borrow().without_user();
+    if state.format() < Format::HOMES {
+        return Err("this needs data format 14; `apolo status` says what is missing".to_owned());
+    }
+    let keep = ControlCommand::Keep(state.copies().deploy + 1);
+    match raft.propose(Command::Copies(CopyCommand::Control(keep))).await {
+        Ok(Outcome::Applied) => Ok(ChangeResult { done: "the bot keeps its processes".to_owned() }),
+        Ok(_) => Err("a deploy is under way; `apolo status` shows how far it has come".to_owned()),
         Err(error) => Err(no_outcome(&error)),
     }
 }

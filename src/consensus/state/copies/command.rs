@@ -59,6 +59,9 @@ pub enum ControlCommand {
     Switch(u32),
     /// A copy's processes have ended after the switch with this number.
     Stopped(CopyId, u32),
+    /// The deploy with this number keeps every process, because the folders have their code again. Stale while another one
+    /// is under way. Needs format 14.
+    Keep(u32),
 }
 
 /// One decision of the leader.

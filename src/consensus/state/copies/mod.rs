@@ -276,7 +276,19 @@ impl State {
             ControlCommand::Judge(id, boot, failure) => self.judge_copy(id, boot, failure),
             ControlCommand::Switch(switches) => self.switch_bot(switches),
             ControlCommand::Stopped(id, switches) => self.note_stopped(id, switches),
+            ControlCommand::Keep(number) => self.keep_processes(number),
         }
+    }
+
+    fn keep_processes(&mut self, number: u32) -> Option<()> {
+        if self.format < Format::HOMES || number <= self.copies.deploy {
+            return None;
+        }
+        let copies = Arc::make_mut(&mut self.copies);
+        copies.apply(CopyCommand::Deploy(number))?;
+        copies.placed.values_mut().for_each(|copy| copy.deployed = number);
+        self.releases.failures.clear();
+        Some(())
     }
 
     fn change_data(&mut self, command: DataCommand) -> Option<()> {

@@ -171,6 +171,22 @@ fn the_sixteen_releases_before_the_present_one_stay_passed() {
 }
 
 #[test]
+fn the_processes_are_kept_only_after_the_end_of_a_deploy() {
+    let mut hosts = Hosts::new(0, false);
+    hosts.apply(Command::RaiseFormat(Format::HOMES));
+    let copy = hosts.start_on(1)[0];
+    hosts.change(CopyCommand::Deploy(1));
+    hosts.apply(control(ControlCommand::Keep(2)));
+    assert_eq!((hosts.0.copies().deploy, hosts.0.copies().deploying()), (1, Some(copy)));
+    hosts.change(CopyCommand::Deployed { copy, number: 1, failure: Some("no".to_owned()) });
+
+    hosts.apply(control(ControlCommand::Keep(2)));
+
+    let copies = hosts.0.copies();
+    assert_eq!((copies.deploy, copies.deploying(), &copies.deploy_failure), (2, None, &None));
+}
+
+#[test]
 fn a_late_command_about_an_earlier_stop_changes_nothing() {
     let mut hosts = Hosts::new(2, false);
     hosts.apply(Command::RaiseFormat(Format::BOT_CONTROL));

@@ -17,7 +17,6 @@ pub(super) mod program;
 use std::{env, time::Duration};
 
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::{
     cluster::Cluster,
@@ -27,7 +26,6 @@ use super::{
     },
 };
 use crate::app::cli::CommandFailure;
-use apolo_base::model::whole_millis;
 use channel::{Channel, Reporter};
 use folder::Folder;
 use node::OwnNode;
@@ -47,8 +45,15 @@ struct Trial {
     stop: BotStop,
     /// The cluster before the folder was changed.
     before: Option<Cluster>,
-    /// When a deploy began that has not passed.
-    unfinished_deploy: Option<Instant>,
+    deploy: TrialDeploy,
+}
+
+/// How far a deploy of the whole bot has come with a commit.
+enum TrialDeploy {
+    NotBegun,
+    Failed,
+    /// With the cluster at its end.
+    Passed(Cluster),
 }
 
 pub(super) async fn serve() -> Result<(), CommandFailure> {
@@ -80,8 +85,7 @@ impl Session {
         let path = env::current_dir().map_err(|error| format!("can't find {folder}: {error}"))?;
         // The earlier process has to notice the silence, finish a build, build again, and start the old code.
         let patience = if is_repeated { SILENCE_MAX + 3 * build.limit } else { Duration::ZERO };
-        let node =
-            OwnNode::new(build.limit, reporter.clone()).map_err(|failure| failure.message())?;
+        let node = OwnNode::new(&build, reporter.clone()).map_err(|failure| failure.message())?;
         let mut folder = Folder::open(path.clone(), build, patience, reporter.clone()).await?;
         let cluster = node.look().await;
         if let Ok(cluster) = &cluster {
@@ -127,7 +131,7 @@ impl Session {
             Step::Open { .. } | Step::Close => return Err("the folder is open already".to_owned()),
             Step::Look => return Ok(json!(self.node.look().await?)),
             Step::AwaitMoves(nodes) => return Ok(json!(self.node.await_moves(&nodes).await?)),
-            Step::Fetch(revision) => return Ok(json!(self.fetch(&revision).await?)),
+            Step::Fetch(revision) => return Ok(json!(self.folder.fetch(&revision).await?)),
             Step::Update(release) => return Ok(json!(self.update(&release).await?)),
             Step::Try(commit, stop) => self.try_commit(&commit, stop).await?,
             Step::Deploy => self.deploy(false).await?,
@@ -137,9 +141,14 @@ impl Session {
                 let next = while_connected(&reporter, self.replace_next(is_urgent)).await?;
                 return Ok(json!(next));
             }
+            Step::KeepProcesses => self.node.keep_processes().await?,
             Step::Start => while_connected(&self.reporter, self.node.start()).await?,
             Step::GoBack(stop) => {
-                self.trial.get_or_insert(Trial { stop, before: None, unfinished_deploy: None });
+                self.trial.get_or_insert(Trial {
+                    stop,
+                    before: None,
+                    deploy: TrialDeploy::NotBegun,
+                });
                 self.go_back(stop).await?;
             }
             Step::Drain(node) => self.node.drain(&node).await?,
@@ -148,25 +157,25 @@ impl Session {
         Ok(Value::Null)
     }
 
-    async fn fetch(&mut self, revision: &Revision) -> Result<Commit, String> {
-        self.folder.fetch(revision, &self.node.data_files()).await
-    }
-
     async fn try_commit(&mut self, commit: &Commit, stop: BotStop) -> Result<(), String> {
         let before = Some(self.node.look().await?);
-        self.trial = Some(Trial { stop, before, unfinished_deploy: None });
+        self.trial = Some(Trial { stop, before, deploy: TrialDeploy::NotBegun });
         if stop != BotStop::No {
-            self.node.stop().await?;
+            self.node.stop(stop).await?;
         }
         self.processes.note_build();
-        self.folder.install(commit, &self.node.data_files()).await
+        self.folder.install(commit).await
     }
 
     async fn deploy(&mut self, is_urgent: bool) -> Result<(), String> {
-        let began = Instant::now();
         let deployed = while_connected(&self.reporter, self.node.deploy(is_urgent)).await;
         if let Some(trial) = &mut self.trial {
-            trial.unfinished_deploy = deployed.is_err().then_some(began);
+            let earlier = trial.before.iter().flat_map(Cluster::running_here);
+            earlier.for_each(|copy| self.processes.note_tried(copy.bot_shard));
+            trial.deploy = TrialDeploy::Failed;
+            deployed?;
+            trial.deploy = TrialDeploy::Passed(self.node.look().await?);
+            return Ok(());
         }
         deployed
     }
@@ -201,9 +210,9 @@ impl Session {
         let code = self.folder.code().await?;
         let is_built = self.trial.take().is_some() || code.is_finished && code.passed == *commit;
         if !is_built {
-            self.fetch(&Revision::Exactly(commit.clone())).await?;
+            self.folder.fetch(&Revision::Exactly(commit.clone())).await?;
             self.processes.note_build();
-            if let Err(why) = self.folder.install(commit, &self.node.data_files()).await {
+            if let Err(why) = self.folder.install(commit).await {
                 return Err(match self.go_back(BotStop::No).await {
                     Ok(()) => why,
                     Err(second) => format!("{why}; going back has failed too: {second}"),
@@ -216,13 +225,14 @@ impl Session {
     }
 
     async fn go_back(&mut self, stop: BotStop) -> Result<(), String> {
+        self.node.end_trial();
         let has_passed_code = self.folder.has_passed_code().await;
-        // Without its old process, the bot would start again and again on half-built code.
+        // A failed process would start again and again on half-built code, and a hung one would be in the way later.
         let stops_itself =
-            !has_passed_code && stop == BotStop::No && self.has_lost_old_code().await;
+            !has_passed_code && stop == BotStop::No && self.has_only_failed_processes().await;
         if stops_itself || stop == BotStop::ByTheOwner || stop != BotStop::No && !has_passed_code {
             // The folder has to go back even if the node is gone.
-            let _ = self.node.stop().await;
+            let _ = self.node.stop(stop).await;
         }
         let before = self.trial.as_ref().and_then(|trial| trial.before.as_ref());
         if !has_passed_code || before.is_some() {
@@ -231,23 +241,34 @@ impl Session {
         if has_passed_code {
             return Ok(());
         }
-        let back = self.folder.go_back(&self.node.data_files()).await;
+        let back = self.folder.go_back().await;
         if let Ok(code) = self.folder.code().await {
             self.node.replace_passed_commit(&code.passed);
         }
         if stops_itself {
-            return back.and(self.node.resume().await);
+            back.and(self.node.resume().await)?;
+            let now = self.node.look().await?;
+            // If the stop has failed, the same process still runs.
+            if before.is_some_and(|before| before.switches != now.switches) {
+                now.running_here().for_each(|copy| self.processes.note_replaced(copy.bot_shard));
+            }
+            return Ok(());
         }
         back
     }
 
-    async fn has_lost_old_code(&mut self) -> bool {
-        let began = self.trial.as_mut().and_then(|trial| trial.unfinished_deploy.take());
-        let Some(began) = began else { return false };
-        let (Ok(now), Ok(tried)) = (self.node.look().await, self.folder.head().await) else {
-            return false;
+    /// Whether a deploy has ended the old processes, and the new ones have failed in it or since.
+    async fn has_only_failed_processes(&self) -> bool {
+        let Some(Trial { before: Some(before), deploy, .. }) = &self.trial else { return false };
+        let proved = match deploy {
+            TrialDeploy::NotBegun => return false,
+            TrialDeploy::Failed => None,
+            TrialDeploy::Passed(proved) => Some(proved),
         };
-        !now.is_stopped && now.has_lost_old_code(&tried, whole_millis(began.elapsed()))
+        let Ok(now) = self.node.look().await else { return false };
+        !now.is_stopped
+            && now.has_lost_processes_of(before)
+            && proved.is_none_or(|proved| Cluster::first_ended(now.running(), proved).is_some())
     }
 
     async fn abandon(&mut self) -> Result<(), String> {
@@ -263,8 +284,10 @@ impl Session {
                 let has_deployed =
                     before.as_ref().is_some_and(|before| before.deploy != now.deploy);
                 // The other machines may still be going back, and each replaces its own processes.
-                if now.can_replace && now.process_count() > 1 && !has_deployed {
-                    return self.replace_all(now.process_count()).await;
+                if now.can_keep || now.can_replace && now.process_count() > 1 && !has_deployed {
+                    self.replace_all(now.process_count()).await?;
+                    let is_blamed = now.can_keep && self.node.look().await?.has_failure();
+                    return if is_blamed { self.node.keep_processes().await } else { Ok(()) };
                 }
                 let was_tried = before.is_none_or(|before| now.has_started_since(&before));
                 if was_tried { self.node.deploy(true).await } else { Ok(()) }

@@ -3,7 +3,7 @@
 use std::{
     cell::RefCell,
     collections::BTreeSet,
-    fs,
+    fs::{self, File},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -22,13 +22,14 @@ use crate::app::cli::{
     replace::{self, ReplacementEnd},
     ship::{
         cluster::Cluster,
-        protocol::{Commit, NextProcess, Report},
+        protocol::{BotStop, BuildSettings, Commit, NextProcess, Report},
     },
     stop,
 };
-use crate::app::node::{COMMIT_IS_MISSING, SHIP_NAMESPACE};
+use crate::app::node::{COMMIT_IS_MISSING, SHIP_NAMESPACE, ShipStop};
 use apolo_base::config::{ClientFlags, Config};
 use apolo_base::data_dir::{self, PASSED_COMMIT};
+use apolo_base::model::whole_millis;
 use apolo_ports::api::{
     CopiesView, DeployOptions, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText, ReplacementView,
 };
@@ -55,20 +56,31 @@ pub(super) struct OwnNode {
     config: Config,
     /// How long a process may take to start.
     limit: Duration,
+    /// How long the node lets it take to log in. `None` leaves that to the node.
+    login_limit: Option<Duration>,
+    /// While this is open, the node does not end this run's stop of the bot.
+    stop_lock: Option<File>,
     reporter: Reporter,
     /// The status repeats its warnings after each process that is replaced.
     shown_warnings: RefCell<BTreeSet<String>>,
 }
 
 impl OwnNode {
-    pub(super) fn new(limit: Duration, reporter: Reporter) -> Result<Self, CommandFailure> {
+    pub(super) fn new(build: &BuildSettings, reporter: Reporter) -> Result<Self, CommandFailure> {
         let config = configure(ClientFlags::default())?;
-        Ok(Self { config, limit, reporter, shown_warnings: RefCell::default() })
+        Ok(Self {
+            config,
+            limit: build.limit,
+            login_limit: build.login_limit,
+            stop_lock: None,
+            reporter,
+            shown_warnings: RefCell::default(),
+        })
     }
 
-    /// The files in which the node has seen the bot keep data.
-    pub(super) fn data_files(&self) -> Vec<PathBuf> {
-        Vec::new()
+    /// `--timeout` was meant for the new code, so the way back does without it.
+    pub(super) const fn end_trial(&mut self) {
+        self.login_limit = None;
     }
 
     /// The last commit that has passed a trial on this node. Version 0.6.0 notes none.
@@ -138,7 +150,7 @@ impl OwnNode {
         };
         let ended = timeout(
             self.step_limit(&client).await,
-            replace::follow(&client, &begun, DeployOptions { is_urgent, timeout_ms: None }, &show),
+            replace::follow(&client, &begun, self.options(is_urgent), &show),
         )
         .await;
         for warning in replace::copies(&client).await.warnings {
@@ -166,13 +178,21 @@ impl OwnNode {
         let step_limit = self.step_limit(&client).await;
         let stalled = async { while timeout(step_limit, steps.changed()).await.is_ok() {} };
         tokio::select! {
-            deployed = deploy::follow(&client, DeployOptions { is_urgent, timeout_ms: None }, show) => deployed.map_err(|failure| failure.message()),
+            deployed = deploy::follow(&client, self.options(is_urgent), show) => deployed.map_err(|failure| failure.message()),
             () = stalled => Err(self.too_slow()),
         }
     }
 
-    pub(super) async fn stop(&self) -> Result<(), String> {
+    pub(super) async fn keep_processes(&self) -> Result<(), String> {
+        self.change(&["deploy", "keep"]).await.map(drop)
+    }
+
+    /// Unless the stop is the owner's, it ends with this process at the latest.
+    pub(super) async fn stop(&mut self, stop: BotStop) -> Result<(), String> {
         self.reporter.doing("stopping the bot").await;
+        if stop != BotStop::ByTheOwner {
+            self.hold_stop().await?;
+        }
         let client = self.change(&["stop"]).await?;
         stop::until_stopped(&client).await.map(drop).map_err(|it| it.message())
     }
@@ -180,14 +200,18 @@ impl OwnNode {
     /// Ends `apolo stop`, and waits until the bot is ready.
     pub(super) async fn resume(&self) -> Result<(), String> {
         self.reporter.doing("starting the bot").await;
-        let client = self.change(&["start"]).await?;
+        let client = self.client()?;
+        client.start(self.options(false)).await.map_err(|failure| failure.message())?;
         let started = timeout(self.limit + TRIAL_AND_STOP, stop::until_started(&client)).await;
         started.map_err(|_| self.too_slow())?.map(drop).map_err(|failure| failure.message())
     }
 
     /// The same, and then waits for the verdict of each copy's trial.
     pub(super) async fn start(&self) -> Result<(), String> {
-        self.resume().await?;
+        tokio::select! {
+            resumed = self.resume() => resumed?,
+            why = self.trial_failure() => return Err(why),
+        }
         let (ready, began) = (self.look().await?, Instant::now());
         while began.elapsed() < self.limit + TRIAL_AND_STOP {
             sleep(LOOK_EVERY).await;
@@ -240,6 +264,42 @@ impl OwnNode {
         Ok(())
     }
 
+    /// Tells the node that the next stop is this run's. If the bot is stopped already, that may be the owner's stop.
+    async fn hold_stop(&mut self) -> Result<(), String> {
+        let now = self.look().await?;
+        let switches = now.switches + u32::from(!now.is_stopped);
+        let stop = ShipStop { node: now.own_id, switches };
+        let data_dir = data_dir::locate(&self.config.data_dir);
+        if now.is_stopped && !stop.find(&data_dir).is_ok_and(|file| file.is_some()) {
+            return Ok(());
+        }
+        self.stop_lock = None;
+        match stop.hold(&data_dir) {
+            Ok(lock) => self.stop_lock = Some(lock),
+            // A full disk must not prevent the way back.
+            Err(error) => {
+                let warning = format!(
+                    "can't note the stop in {} ({error}); if this run is killed, run `apolo start`",
+                    data_dir.display()
+                );
+                self.show(DeployUpdate::Warning(warning)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a process has failed the trial of its start, and says why. One that hangs never gets ready.
+    async fn trial_failure(&self) -> String {
+        loop {
+            sleep(LOOK_EVERY).await;
+            if let Ok(now) = self.look().await
+                && let Some(why) = now.running().find_map(|copy| copy.trial_failure.as_ref())
+            {
+                return format!("{why}; see `apolo logs`");
+            }
+        }
+    }
+
     /// The node refuses while the copy moves. `None` if it has left, or takes too long for that.
     async fn begin_replacement(
         &self,
@@ -249,13 +309,7 @@ impl OwnNode {
     ) -> Result<Option<ReplacementView>, String> {
         let late = Instant::now() + MOVES_WITHIN;
         loop {
-            let refusal = match replace::begin(
-                client,
-                bot_shard,
-                DeployOptions { is_urgent, timeout_ms: None },
-            )
-            .await
-            {
+            let refusal = match replace::begin(client, bot_shard, self.options(is_urgent)).await {
                 Ok(begun) => return Ok(Some(begun)),
                 Err(refusal) => refusal,
             };
@@ -283,6 +337,10 @@ impl OwnNode {
             DeployUpdate::Line(line) => line.replace('\t', "    "),
         };
         self.reporter.send(Report::Output(line)).await;
+    }
+
+    fn options(&self, is_urgent: bool) -> DeployOptions {
+        DeployOptions { is_urgent, timeout_ms: self.login_limit.map(whole_millis) }
     }
 
     fn passed_file(&self) -> PathBuf {

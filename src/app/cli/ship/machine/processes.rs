@@ -14,7 +14,7 @@ use crate::app::cli::ship::{
 pub(super) struct OwnProcesses {
     /// After a change of the folder, only these may still have its code.
     unaffected: Option<Vec<PlacedCopy>>,
-    /// The bot shards that have got a new process since the last build, even if it has failed.
+    /// The bot shards for which a new process was asked since the last build.
     tried: BTreeSet<u32>,
     /// Those whose new process has passed, since the last change.
     replaced: BTreeSet<u32>,
@@ -29,8 +29,7 @@ impl OwnProcesses {
     /// The folder has its earlier code again. `before` is the cluster at that time, if it is known.
     pub(super) fn note_way_back(&mut self, before: Option<&Cluster>) {
         let earlier = before.into_iter().flat_map(Cluster::running_here);
-        let untouched = earlier.filter(|copy| !self.tried.contains(&copy.bot_shard));
-        self.unaffected = Some(untouched.cloned().collect());
+        self.unaffected = Some(earlier.cloned().collect());
         self.replaced.clear();
     }
 
@@ -44,19 +43,25 @@ impl OwnProcesses {
 
     /// The next bot shard to replace. One that is moving comes last, because it may leave.
     pub(super) fn next(&self, now: &Cluster, head: &Commit) -> Option<u32> {
-        let stale = now.running_here().filter(|copy| self.is_stale(copy, head));
+        let stale = now.running_here().filter(|copy| self.is_stale(copy, head, now.can_keep));
         stale.map(|copy| copy.bot_shard).min_by_key(|bot_shard| now.is_moving(*bot_shard))
     }
 
-    fn is_stale(&self, copy: &PlacedCopy, head: &Commit) -> bool {
+    fn is_stale(&self, copy: &PlacedCopy, head: &Commit, can_keep: bool) -> bool {
         if self.replaced.contains(&copy.bot_shard) {
             return false;
         }
         let is_same = |earlier: &PlacedCopy| {
-            earlier.bot_shard == copy.bot_shard && earlier.starts == copy.starts
+            if self.tried.contains(&copy.bot_shard) {
+                // A deploy that has not failed yet may still replace it.
+                can_keep && copy.has_failed_deploy && earlier.has_process_of(copy)
+            } else {
+                earlier.bot_shard == copy.bot_shard && earlier.starts == copy.starts
+            }
         };
         let is_affected = self.unaffected.as_ref().is_some_and(|all| !all.iter().any(is_same));
-        is_affected || copy.commit.as_ref().is_some_and(|own| own != head)
+        // Only a process that is ready tells its commit.
+        is_affected || copy.commit.as_ref().map_or(copy.has_failed_deploy, |own| own != head)
     }
 }
 
@@ -106,6 +111,23 @@ mod tests {
         now.copies[2].commit = Some(commit("0"));
 
         assert_eq!(order(OwnProcesses::default(), &now), [2]);
+    }
+
+    #[test]
+    fn the_way_back_keeps_a_process_that_has_survived_the_failure_of_its_deploy() {
+        let mut before = Cluster { can_keep: true, ..cluster() };
+        before.copies.iter_mut().for_each(|copy| copy.pid = Some(copy.bot_shard));
+        let mut now = before.clone();
+        now.copies[0].has_failed_deploy = true;
+        now.copies[1].has_failed_deploy = true;
+        now.copies[1].pid = Some(7);
+        let mut processes = OwnProcesses::default();
+        processes.note_build();
+        (0..3).for_each(|bot_shard| processes.note_tried(bot_shard));
+
+        processes.note_way_back(Some(&before));
+
+        assert_eq!(order(processes, &now), [1, 2]);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Decides the order of the steps from their results. It has no input or output but [`Machines`].
 //!
 //! This file prepares a run, ends it, and has the order for a bot that is deployed as a whole. `stages.rs` has the order
-//! for a bot with several processes, and `crashes.rs` ends that if they keep crashing.
+//! for a bot with several processes, and `crashes.rs` ends that if they keep crashing. `check.rs` watches the bot during
+//! `--check`.
 
 mod build;
+mod check;
 mod crashes;
 mod stages;
 #[cfg(test)]
@@ -123,6 +125,8 @@ struct Machine {
     code: Option<FolderCode>,
     /// Whether it can replace a single process.
     can_replace: bool,
+    /// Whether it can keep one that has survived a failed deploy.
+    can_keep: bool,
     /// Whether its node has answered.
     has_node: bool,
     is_connected: Cell<bool>,
@@ -210,11 +214,13 @@ impl<M: Machines> Prepared<'_, M> {
         let Err(why) = tried else {
             return self.spread().await;
         };
-        let (broken, bot) = if self.has_stages {
-            self.shipment.go_back_in_stages(self.first).await
-        } else {
-            self.shipment.go_back(self.stop, &self.before).await
-        };
+        // A machine that replaces its own processes knows which of them have survived.
+        let (broken, bot) =
+            if self.has_stages || self.stop == BotStop::No && self.shipment.can_keep() {
+                self.shipment.go_back_in_stages(self.first).await
+            } else {
+                self.shipment.go_back(self.stop, &self.before).await
+            };
         Outcome::Failed { commit, why, way_back: WayBack { commit: self.passed, broken, bot } }
     }
 
@@ -227,25 +233,6 @@ impl<M: Machines> Prepared<'_, M> {
             self.shipment.check_unmoved().await?;
         }
         Ok(())
-    }
-
-    /// Runs `--check`, unless the run has nothing left to change. Returns what the machine's node says afterwards.
-    async fn check(&self, nth: usize) -> Result<Cluster, String> {
-        let shipment = &self.shipment;
-        let commit = &self.release.commit;
-        let now: Cluster = shipment.ask(nth, Step::Look).await?;
-        let Some(command) = &self.check else { return Ok(now) };
-        if shipment.machines.iter().all(|machine| machine.has(commit)) {
-            return Ok(now);
-        }
-        let subject = CheckSubject {
-            commit: commit.clone(),
-            node: shipment.machines[nth].name(),
-            bot_shards: now.running_here().map(|copy| copy.bot_shard).collect(),
-        };
-        shipment.links.check(command, &subject).await?;
-        // Without its connection, the machine has gone back, and the check may have judged the old code.
-        shipment.ask(nth, Step::Look).await
     }
 
     /// Brings a commit that has passed to all machines.
@@ -370,6 +357,7 @@ impl<M: Machines> Shipment<'_, M> {
             };
             machine.node = member.map(|member| member.name.clone());
             machine.has_node = opened.cluster.is_ok();
+            machine.can_keep = opened.cluster.as_ref().is_ok_and(|own| own.can_keep);
             machine.can_replace = opened.cluster.is_ok_and(|own| own.can_replace);
             machine.code = Some(opened.code);
         }
@@ -425,6 +413,10 @@ impl<M: Machines> Shipment<'_, M> {
             self.links.warn(&format!("{cause}, so all that run the bot get it together"));
         }
         Ok(false)
+    }
+
+    fn can_keep(&self) -> bool {
+        self.machines.iter().all(|machine| machine.can_keep || !machine.has_node)
     }
 
     /// Fetches the commit on the machines that run the bot. Its name is resolved only once.

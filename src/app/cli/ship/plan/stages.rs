@@ -146,9 +146,17 @@ impl<M: Machines> Shipment<'_, M> {
         failed.extend(join_all(returns).await.into_iter().flatten());
 
         let broken: Vec<_> = failed.into_iter().map(|nth| self.machines[nth].name()).collect();
-        let Some(now) = self.await_moves().await else { return (broken, BotLeft::Started) };
-        if back.is_some() && broken.is_empty() && now.has_failed_host {
-            let _ = self.deploy(true).await;
+        let Some(now) = self.await_moves().await else {
+            // A machine may have stopped the bot for its way back, and then have failed.
+            let may_be_stopped = !broken.is_empty();
+            return (broken, if may_be_stopped { BotLeft::Unknown } else { BotLeft::Started });
+        };
+        if back.is_some() && broken.is_empty() {
+            if self.can_keep() && now.has_failure() {
+                let _ = self.ask::<()>(self.informant.get(), Step::KeepProcesses).await;
+            } else if now.has_failed_host {
+                let _ = self.deploy(true).await;
+            }
         }
         self.drain(&broken).await;
         (broken, if now.is_stopped { BotLeft::Stopped } else { BotLeft::Started })

@@ -10,9 +10,10 @@
 //! - Until [`Checkout::settle`], any process can undo the last checkout, even if that has broken off.
 //!
 //! `rules.rs` decides about each file, with the facts from `tree.rs` and `disk.rs`. `write.rs` puts it in place.
-//! `undo.rs` follows the notes of `journal.rs`.
+//! `undo.rs` follows the notes of `journal.rs`, and `fate.rs` says what has become of each file.
 
 mod disk;
+mod fate;
 mod journal;
 mod rules;
 mod tree;
@@ -50,8 +51,6 @@ pub(super) struct CheckoutTarget<'a> {
     pub(super) commit: &'a Commit,
     /// Whether it has passed in this folder.
     pub(super) has_passed: bool,
-    /// The node's list, with canonical paths.
-    pub(super) data_files: &'a [PathBuf],
 }
 
 /// A checkout that may begin.
@@ -172,15 +171,8 @@ impl Checkout {
         let head = self.git.head().await?;
         let old = tree::of_commit(&self.git, &head).await?;
         let new = tree::of_commit(&self.git, target.commit).await?;
-        let descends = ["merge-base", "--is-ancestor", head.id(), target.commit.id()];
-        let direction = if target.has_passed {
-            Direction::Back
-        } else if self.git.text(&descends).await.is_ok() {
-            Direction::Forward
-        } else {
-            Direction::Sideways
-        };
-        let files = self.facts(&old, &new, target.data_files).await?;
+        let direction = if target.has_passed { Direction::Back } else { Direction::Forward };
+        let files = self.facts(&old, &new).await?;
         let plan =
             rules::plan(files, direction).map_err(|paths| refusal(target.commit, &paths, &old))?;
         let top = self.git.folder();
@@ -188,12 +180,7 @@ impl Checkout {
         Ok(PreparedCheckout { head, old, new, plan })
     }
 
-    async fn facts(
-        &self,
-        old: &Tree,
-        new: &Tree,
-        data_files: &[PathBuf],
-    ) -> Result<Vec<FileFacts>, String> {
+    async fn facts(&self, old: &Tree, new: &Tree) -> Result<Vec<FileFacts>, String> {
         let top = self.git.folder();
         let file_in = |tree: &Tree, path: &Path| {
             tree.get(path).filter(|version| !version.is_submodule()).cloned()
@@ -225,7 +212,6 @@ impl Checkout {
                 disk: on_disk.remove(path),
                 stamp: stamps.get(path).copied(),
                 obstacles: if target.is_some() { disk::obstacles(top, path)? } else { Vec::new() },
-                is_data: data_files.contains(&top.join(path)),
                 is_ignored: ignored.contains(path),
                 was_kept: kept.iter().any(has_missed),
                 target,

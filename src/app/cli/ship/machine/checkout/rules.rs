@@ -25,21 +25,17 @@ pub(super) struct FileFacts {
     pub(super) stamp: Option<Stamp>,
     /// A file in place of one of its folders, or files in a folder that has its name.
     pub(super) obstacles: Vec<PathBuf>,
-    /// Whether it is in the node's list of data files.
-    pub(super) is_data: bool,
     /// Whether the target ignores it.
     pub(super) is_ignored: bool,
     /// Whether an earlier checkout has kept it in place of the target's version. The target then brings nothing new.
     pub(super) was_kept: bool,
 }
 
-/// How the target relates to `HEAD`.
+/// Whether the folder knows the target.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Direction {
-    /// It descends from `HEAD`.
+    /// It has not passed here yet.
     Forward,
-    /// It lacks commits of `HEAD`, which may have saved the bot's data.
-    Sideways,
     /// It has passed here. No changed file may prevent the way back.
     Back,
 }
@@ -118,11 +114,9 @@ fn action(file: &FileFacts, direction: Direction) -> Action {
         return Action::Nothing;
     }
     let stays = if file.target.is_none() {
-        is_changed || file.is_data || file.is_ignored
-    } else if is_changed {
-        file.was_kept || direction == Direction::Back
+        is_changed || file.is_ignored
     } else {
-        file.is_data && direction != Direction::Forward
+        is_changed && (file.was_kept || direction == Direction::Back)
     };
     match (stays, is_changed) {
         (true, _) => Action::Keep,

@@ -1,31 +1,8 @@
 //! Takes back the bytes that the last checkout has written, and no others.
 
-use std::{
-    ffi::{OsStr, OsString},
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
-use tokio::time::timeout;
-
-use super::{
-    Checkout,
-    disk::{self, Place},
-    journal::{FileChange, Journal},
-    rules::is_lock_file,
-    tree::{self, Version},
-    write::NewFile,
-};
-
-/// What has become of a file of the journal.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Fate {
-    AsBefore,
-    Missing,
-    /// The checkout has written it, or a part of it.
-    Written,
-    /// The bot or its owner has changed it since.
-    Changed,
-}
+use super::{Checkout, disk, fate::Fate, journal::Journal, tree, write::NewFile};
 
 impl Checkout {
     /// Returns to the commit before the last checkout, unless that has passed. Does nothing if the owner has moved `HEAD` since.
@@ -42,24 +19,21 @@ impl Checkout {
     async fn restore(&self, journal: &Journal, is_complete: bool) -> Result<(), String> {
         let top = self.git.folder();
         // The fate of a file depends on the attributes, which may be removed too.
-        let mut fates = Vec::new();
+        let stamps = journal.replaced.iter().map(|change| disk::stamp(top, change.path.as_ref()));
+        let stamps = stamps.collect::<Result<Vec<_>, _>>()?;
+        let fates = self.fates(&journal.replaced, is_complete).await?;
         let left_alone = self.notes.kept();
-        for change in &journal.replaced {
-            let stamp = disk::stamp(top, change.path.as_ref())?;
-            let is_own = stamp.is_some_and(|stamp| stamp.has_log)
-                || !is_complete && left_alone.iter().any(|kept| kept.path == change.path);
-            let fate = if is_own { Fate::Changed } else { self.fate(change, is_complete).await? };
-            fates.push((change, stamp, fate));
-        }
         // 1. Remove the new bytes. This needs no space, and frees some on a full disk.
         let mut gone = Vec::new();
         let mut kept = Vec::new();
-        for (change, stamp, fate) in fates {
-            match fate {
+        for ((change, stamp), fate) in journal.replaced.iter().zip(stamps).zip(fates) {
+            let is_own = stamp.is_some_and(|stamp| stamp.has_log)
+                || !is_complete && left_alone.iter().any(|kept| kept.path == change.path);
+            match if is_own { Fate::Changed } else { fate } {
                 Fate::AsBefore => {}
                 Fate::Changed => kept.push(change.clone()),
                 Fate::Missing => gone.push(change),
-                // Judging all files takes seconds, in which the bot may have saved this one.
+                // A filter may take seconds, in which the bot may have saved this one.
                 Fate::Written if disk::stamp(top, change.path.as_ref())? != stamp => {
                     kept.push(change.clone())
                 }
@@ -96,44 +70,5 @@ impl Checkout {
         self.notes.note_kept(&kept, &[])?;
         self.show_kept(&kept).await;
         Ok(())
-    }
-
-    async fn fate(&self, change: &FileChange, is_complete: bool) -> Result<Fate, String> {
-        let (top, path) = (self.git.folder(), PathBuf::from(&change.path));
-        let Place::File(found) = disk::place(top, &path)? else { return Ok(Fate::Missing) };
-        let content = disk::content(top, &path, &found)?;
-        let mut is_a_part = false;
-        // The commits may differ only in the mode.
-        for (version, is_old) in [(&change.before, true), (&change.after, false)] {
-            let Some(version) = version else { continue };
-            let has_mode = version.is_link() == found.is_symlink()
-                && version.is_executable() == disk::is_executable(&found);
-            for is_filtered in [false, true] {
-                let Some(whole) = self.read(&path, version, is_filtered).await else { continue };
-                if whole == content {
-                    let is_unchanged = is_old && has_mode;
-                    if is_unchanged || !is_old {
-                        return Ok(if is_unchanged { Fate::AsBefore } else { Fate::Written });
-                    }
-                }
-                is_a_part |= whole.starts_with(&content);
-            }
-        }
-        let is_written = is_a_part && !is_complete || is_lock_file(&path);
-        Ok(if is_written { Fate::Written } else { Fate::Changed })
-    }
-
-    /// The bytes that git stores, or those that it writes into the folder. `None` if a filter fails.
-    async fn read(&self, path: &Path, version: &Version, is_filtered: bool) -> Option<Vec<u8>> {
-        let mut words = vec![OsStr::new("cat-file")];
-        let mut for_path = OsString::from("--path=");
-        for_path.push(path);
-        if is_filtered {
-            words.extend([OsStr::new("--filters"), &for_path]);
-        } else {
-            words.push("blob".as_ref());
-        }
-        words.push(version.id.as_ref());
-        timeout(self.limit, self.git.bytes(&words, &[])).await.ok()?.ok()
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::app::cli::ship::fixtures::try_sh;
 
-/// The bot writes the first two, and the node lists them. The owner may edit the next two on the machine.
+/// The bot writes the first two. The owner may edit the next two on the machine.
 const FILES: [&str; 6] = ["coins.json", "data/levels.json", ".env", "bot.js", "lib/a", "lib/b"];
 
 /// The content of each file that exists.
@@ -126,9 +126,6 @@ impl History {
         let (text, file) = (format!("machine {}", self.writes), self.clones.path(path));
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, &text).unwrap();
-        if FILES[..2].contains(&path) {
-            self.clones.data_files.push(file);
-        }
         text
     }
 
@@ -164,7 +161,7 @@ impl History {
         // 1. A run that is refused changes nothing.
         let is_cut_off = run.failure == Some(Failure::Fetch);
         self.clones.on_machine(if is_cut_off { "mv ../origin ../away" } else { "" });
-        let fetched = folder.fetch(&revision, &self.clones.data_files).await;
+        let fetched = folder.fetch(&revision).await;
         self.clones.on_machine(if is_cut_off { "mv ../away ../origin" } else { "" });
         let Ok(commit) = fetched else {
             assert_eq!((self.clones.head(), self.on_disk()), (start, before));
@@ -183,7 +180,7 @@ impl History {
             Some(Failure::Build) => "touch unbuildable",
             _ => "",
         });
-        let installed = folder.install(&commit, &self.clones.data_files).await;
+        let installed = folder.install(&commit).await;
         self.clones.on_machine("rm -f unbuildable .git/fails");
         if let Some(path) = run.saves {
             own.insert(path, self.write(path));
@@ -199,25 +196,21 @@ impl History {
                 drop(folder);
                 folder = self.clones.open().await;
             }
-            folder.go_back(&self.clones.data_files).await.unwrap();
+            folder.go_back().await.unwrap();
         }
-        self.check(&before, &own, has_passed && revision == Revision::Upstream);
+        self.check(&before, &own);
     }
 
     /// `own` has the files that differed from `HEAD`, or that the bot has written during the run.
-    fn check(&self, before: &Files, own: &Files, has_new_commit: bool) {
+    fn check(&self, before: &Files, own: &Files) {
         let named = self.clones.deployed.clone().unwrap();
         let (after, wanted) = (self.on_disk(), self.in_commit(&named));
         for path in FILES {
             let (found, earlier) = (after.get(path), before.get(path));
-            let is_data = self.clones.data_files.contains(&self.clones.path(path));
             let is_ignored =
                 self.clones.read(".gitignore").unwrap().lines().any(|line| line == path);
             if let Some(text) = own.get(path) {
                 assert_eq!(found, Some(text), "{path} is the machine's own");
-            } else if is_data && earlier.is_some() {
-                let is_replaced = has_new_commit && found.is_some() && found == wanted.get(path);
-                assert!(found == earlier || is_replaced, "{path} has data");
             } else if is_ignored && !wanted.contains_key(path) {
                 assert_eq!(found, earlier, "{path} is ignored");
             } else {

@@ -134,29 +134,21 @@ impl Folder {
     }
 
     /// Finds the commit, and fails if it can't be checked out.
-    pub(super) async fn fetch(
-        &mut self,
-        revision: &Revision,
-        data_files: &[PathBuf],
-    ) -> Result<Commit, String> {
+    pub(super) async fn fetch(&mut self, revision: &Revision) -> Result<Commit, String> {
         self.note_start().await?;
         let commit = origin::fetch(&self.git, revision, self.limit, &self.reporter).await?;
-        self.checkout.check(self.target(&commit, data_files).await).await?;
+        self.checkout.check(self.target(&commit).await).await?;
         Ok(commit)
     }
 
-    pub(super) async fn install(
-        &self,
-        commit: &Commit,
-        data_files: &[PathBuf],
-    ) -> Result<(), String> {
+    pub(super) async fn install(&self, commit: &Commit) -> Result<(), String> {
         let head = self.head().await?;
         self.announce("checking out", commit).await?;
-        self.switch(commit, &head, data_files).await?;
+        self.switch(commit, &head).await?;
         self.build(&self.command).await
     }
 
-    pub(super) async fn go_back(&self, data_files: &[PathBuf]) -> Result<(), String> {
+    pub(super) async fn go_back(&self) -> Result<(), String> {
         let FolderCode { head, passed, build, .. } = self.code().await?;
         self.announce("going back to", &passed).await?;
         self.checkout.undo().await?;
@@ -164,7 +156,7 @@ impl Folder {
         if self.has_passed_code().await {
             return Ok(());
         }
-        self.switch(&passed, &head, data_files).await?;
+        self.switch(&passed, &head).await?;
         self.checkout.settle()?;
         let built = self.build(&self.command).await;
         // A new command may be the cause of the failure, or need the new code.
@@ -242,14 +234,10 @@ impl Folder {
         Ok(())
     }
 
-    async fn target<'a>(
-        &self,
-        commit: &'a Commit,
-        data_files: &'a [PathBuf],
-    ) -> CheckoutTarget<'a> {
+    async fn target<'a>(&self, commit: &'a Commit) -> CheckoutTarget<'a> {
         let known = [self.noted(PASSED).await, self.noted(PREVIOUS).await];
         let has_passed = known.iter().flatten().any(|known| known == commit);
-        CheckoutTarget { commit, has_passed, data_files }
+        CheckoutTarget { commit, has_passed }
     }
 
     async fn announce(&self, verb: &str, commit: &Commit) -> Result<(), String> {
@@ -258,13 +246,8 @@ impl Folder {
         Ok(())
     }
 
-    async fn switch(
-        &self,
-        commit: &Commit,
-        from: &Commit,
-        data_files: &[PathBuf],
-    ) -> Result<(), String> {
-        self.checkout.switch(self.target(commit, data_files).await).await?;
+    async fn switch(&self, commit: &Commit, from: &Commit) -> Result<(), String> {
+        self.checkout.switch(self.target(commit).await).await?;
         self.note(BUILT, None).await?;
         self.checkout.finish(from).await
     }

@@ -18,8 +18,6 @@ pub(super) const FAILING_FILTER: &str =
 pub(super) struct Clones {
     root: TempDir,
     versions: u32,
-    /// The node's list.
-    pub(super) data_files: Vec<PathBuf>,
     /// The commit that the bot runs.
     pub(super) deployed: Option<Commit>,
 }
@@ -29,7 +27,7 @@ impl Clones {
     pub(super) fn new(script: &str) -> Self {
         let root = tempfile::tempdir().unwrap();
         sh(root.path(), "git init -q --bare -b main origin; git clone -q origin owner");
-        let mut clones = Self { root, versions: 0, data_files: Vec::new(), deployed: None };
+        let mut clones = Self { root, versions: 0, deployed: None };
         clones.push(&format!("git checkout -qB main; echo built >.gitignore; {script}"));
         sh(clones.root.path(), "git clone -q origin bot; cp bot/version bot/built");
         clones
@@ -72,6 +70,7 @@ impl Clones {
             command: command.unwrap_or_default().to_owned(),
             is_chosen: command.is_some(),
             limit: Duration::from_secs(60),
+            login_limit: None,
         };
         // The child of another test has the earlier lock's file until it has started its program.
         let patience = build.limit;
@@ -86,8 +85,8 @@ impl Clones {
     /// Takes the steps of a run that passes.
     async fn ship_in(&self, mut folder: Folder, revision: Revision) -> Result<(), String> {
         let previous = Some(folder.code().await?.passed);
-        let commit = folder.fetch(&revision, &self.data_files).await?;
-        folder.install(&commit, &self.data_files).await?;
+        let commit = folder.fetch(&revision).await?;
+        folder.install(&commit).await?;
         folder.accept(&Release { commit, previous }).await
     }
 
@@ -104,10 +103,10 @@ impl Clones {
     /// Installs the newest commit, runs this script as its trial, and goes back.
     async fn fail(&self, trial: &str) {
         let mut folder = self.open().await;
-        let commit = folder.fetch(&Revision::Upstream, &self.data_files).await.unwrap();
-        let _ = folder.install(&commit, &self.data_files).await;
+        let commit = folder.fetch(&Revision::Upstream).await.unwrap();
+        let _ = folder.install(&commit).await;
         self.on_machine(trial);
-        folder.go_back(&self.data_files).await.unwrap();
+        folder.go_back().await.unwrap();
     }
 
     #[track_caller]
@@ -163,7 +162,7 @@ async fn a_commit_that_would_overwrite_a_changed_file_is_refused_before_any_chan
         clones.on_machine(change);
         clones.push(commit);
 
-        let refusal = clones.open().await.fetch(&Revision::Upstream, &[]).await.unwrap_err();
+        let refusal = clones.open().await.fetch(&Revision::Upstream).await.unwrap_err();
 
         assert!(refusal.contains("would overwrite") && !refusal.contains("stash"), "{refusal}");
         assert_eq!(clones.on_machine("grep -Rh mine . --exclude-dir=.git"), "mine");
@@ -172,18 +171,27 @@ async fn a_commit_that_would_overwrite_a_changed_file_is_refused_before_any_chan
 }
 
 #[tokio::test]
-async fn data_that_was_committed_on_the_machine_survives_the_way_back() {
-    let mut clones = Clones::new("echo 0 >coins.json");
-    clones.ship().await.unwrap();
-    clones.data_files.push(clones.path("coins.json"));
-    clones.on_machine("echo 5000 >coins.json; git commit -qm coins coins.json; git push -q");
+async fn the_way_back_runs_git_as_often_for_many_files_as_for_one() {
+    let mut counts = Vec::new();
+    for files in [1, 30] {
+        let write = |text| {
+            format!("for nth in $(seq {files}); do echo {text} | tee code$nth >own$nth; done")
+        };
+        let mut clones = Clones::new(&write("old"));
+        clones.push(&write("new"));
+        let mut folder = clones.open().await;
+        let commit = folder.fetch(&Revision::Upstream).await.unwrap();
+        folder.install(&commit).await.unwrap();
+        clones.on_machine("for file in own*; do echo mine >$file; done");
+        let before = Git::commands_on_this_thread();
 
-    for change in ["touch unbuildable", "echo 1 >coins.json"] {
-        clones.push(change);
-        clones.fail("").await;
-        clones.assert_has("1", &[("coins.json", "5000")]);
-        clones.on_machine("git reset -q --hard $(git log -1 --format=%H --grep=coins origin/main)");
+        folder.go_back().await.unwrap();
+
+        counts.push(Git::commands_on_this_thread() - before);
+        clones.assert_has("1", &[("code1", "old"), ("own1", "mine")]);
     }
+
+    assert_eq!(counts[0], counts[1]);
 }
 
 #[tokio::test]
@@ -232,11 +240,11 @@ async fn a_way_back_that_breaks_off_says_so_and_the_next_run_works() {
     let mut clones = Clones::new("mkdir lib; echo old >lib/a");
     clones.push("echo new >lib/a");
     let mut folder = clones.open().await;
-    let commit = folder.fetch(&Revision::Upstream, &[]).await.unwrap();
-    folder.install(&commit, &[]).await.unwrap();
+    let commit = folder.fetch(&Revision::Upstream).await.unwrap();
+    folder.install(&commit).await.unwrap();
     clones.on_machine(&format!("{FAILING_FILTER}; git config filter.lfs.smudge false"));
 
-    let error = folder.go_back(&[]).await.unwrap_err();
+    let error = folder.go_back().await.unwrap_err();
 
     assert!(error.starts_with("the old files are not back"), "{error}");
     drop(folder);
@@ -357,16 +365,16 @@ async fn the_commit_of_a_killed_run_counts_once_the_node_has_seen_it_pass() {
     let mut clones = Clones::new("");
     clones.push("");
     let mut folder = clones.open().await;
-    let commit = folder.fetch(&Revision::Upstream, &[]).await.unwrap();
-    folder.install(&commit, &[]).await.unwrap();
+    let commit = folder.fetch(&Revision::Upstream).await.unwrap();
+    folder.install(&commit).await.unwrap();
     drop(folder);
     clones.push("");
     let mut folder = clones.open().await;
 
     folder.note_deployed(&commit, true).await;
-    let next = folder.fetch(&Revision::Upstream, &[]).await.unwrap();
-    folder.install(&next, &[]).await.unwrap();
-    folder.go_back(&[]).await.unwrap();
+    let next = folder.fetch(&Revision::Upstream).await.unwrap();
+    folder.install(&next).await.unwrap();
+    folder.go_back().await.unwrap();
 
     clones.assert_has("2", &[]);
 }
