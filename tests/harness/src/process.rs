@@ -89,7 +89,12 @@ impl Process {
     /// The same at a URL, which may have further parameters.
     pub async fn identify_at(url: &str, fields: &Value) -> Self {
         let process = Self::connect(url, Got::default()).await;
-        process.say(&bot::identify(TOKEN, INTENTS, fields));
+        let mut identify = bot::identify(TOKEN, INTENTS, fields);
+        // Like that library, the process tells an outage from a leave.
+        if fields.get("properties").is_none() {
+            identify["d"]["properties"]["browser"] = json!("Eris");
+        }
+        process.say(&identify);
         process
     }
 
@@ -229,7 +234,7 @@ impl Got {
         let Some(name) = payload["t"].as_str() else {
             return self.note(&format!("op {}", payload["op"]));
         };
-        self.sequence += 1;
+        self.sequence = if name == "READY" { 1 } else { self.sequence + 1 };
         assert_eq!(payload["s"], self.sequence, "{payload}");
         self.note(name);
         self.order.push(name.to_owned());

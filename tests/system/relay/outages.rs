@@ -5,13 +5,15 @@ use apolo::{
     simulator::{self, Fault, Injection, world::EventKind},
 };
 use harness::{
+    bot,
     discord::{happen, quiet_discord},
-    nodes::Nodes,
-    process::Process,
+    nodes::{Nodes, TOKEN},
+    process::{INTENTS, Process},
     until,
 };
+use serde_json::json;
 
-use super::{Port, on_both_ports};
+use super::{Port, on_both_ports, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_between() {
@@ -31,6 +33,32 @@ async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_betw
     assert_eq!(["join", "leave", "READY", "op 9"].map(|it| process.count(it)), [1, 1, 1, 0]);
 }
 
+/// discordgo has one event for an outage and for a leave, and identifies again on the same connection after op 9.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_library_identifies_again_after_a_new_session_and_its_events_wait() {
+    let nodes = Nodes::start(1, &[]).await;
+    let discordgo = json!({ "properties": { "$browser": "DiscordGo v0.29.0" } });
+    let process = Process::identify_with(nodes.gateway(0), &discordgo).await;
+    process.ready().await;
+    let left = nodes.guilds()[0];
+    let shard = shard_for_guild(left, nodes.shards);
+
+    nodes.discord.inject(Injection::from(Fault::Expire).on([shard.0])).expect("it has a session");
+    nodes.discord.happen(left, EventKind::GuildDelete).expect("the bot is in it");
+    process.until("op 9", |got| got.count("op 9") == 1).await;
+    let write = |guild| happen(&nodes.discord, guild, EventKind::MessageCreate);
+    let messages: Vec<_> = nodes.guilds().into_iter().map(write).collect();
+    process.say(&bot::identify(TOKEN, INTENTS, &discordgo));
+
+    assert_eq!(repeated(&[&process], &messages).await, 0);
+    nodes.is_known_to(&process, [0, 1]).await;
+    assert_eq!(
+        ["GUILD_DELETE", "join", "READY", "op 9"].map(|name| process.count(name)),
+        [0, 0, 2, 1]
+    );
+    assert_eq!(nodes.identifies_spent(), 1, "only the shard's own");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_starting_process() {
     let nodes = Nodes::start(1, &[]).await;
@@ -47,8 +75,8 @@ async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_start
     until("the new session has reported both", async || deletes().await == 2.0).await;
 
     // Its events wait for ten seconds, unless it says that it is ready. A library does so only after all its guilds.
-    let url = format!("{}&apolo_starting=1", harness::bot::url(nodes.gateway(0)));
-    let process = Process::identify_at(&url, &serde_json::json!({})).await;
+    let url = format!("{}&apolo_starting=1", bot::url(nodes.gateway(0)));
+    let process = Process::identify_at(&url, &json!({})).await;
 
     let has_all =
         |got: &harness::process::Got| got.count("GUILD_CREATE") + got.count("GUILD_DELETE") >= all;

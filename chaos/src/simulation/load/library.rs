@@ -167,7 +167,13 @@ impl Library {
             Received { session: Some(id), sequence, .. } => {
                 (6, json!({ "token": TOKEN, "session_id": id, "seq": sequence }))
             }
-            _ => (2, json!({ "token": TOKEN, "shard": self.process.shard, "intents": INTENTS })),
+            _ => {
+                let (shard, properties) = (self.process.shard, json!({ "browser": "Eris" }));
+                (
+                    2,
+                    json!({ "token": TOKEN, "shard": shard, "intents": INTENTS, "properties": properties }),
+                )
+            }
         };
         send(socket, op, data).await
     }

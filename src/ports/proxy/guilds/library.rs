@@ -53,6 +53,12 @@ impl Library {
         }
     }
 
+    /// Whether the library has separate events for an outage and for a leave. Others, such as discordgo, have one for
+    /// both, and bots often delete a guild's settings at it. So they get no GUILD_DELETE that Discord has not sent.
+    pub(in crate::proxy) fn tells_outages_apart(self) -> bool {
+        self != Self::Unknown
+    }
+
     /// Whether the library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
     /// disnake would request them, 110 guilds a minute, and not be ready before.
     pub(in crate::proxy) fn gets_members(self, intents: u64) -> bool {

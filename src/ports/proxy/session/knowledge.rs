@@ -3,8 +3,10 @@
 //! A process can miss changes, or get a guild a second time, and its library's cache would then be wrong. So payloads that
 //! Discord never sent are added, such as a GUILD_DELETE for a guild that the bot has left meanwhile. Events outside the
 //! process's intents, and events about another process's call, are left out.
+//!
+//! An unknown library gets no added GUILD_DELETE. Its process has to identify again instead, as it would at Discord.
 
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
@@ -42,6 +44,8 @@ pub(super) enum Effect {
     LeaveCall(GuildId),
     /// Send a voice command of the process again.
     JoinCall(GuildId, String),
+    /// Write nothing more, and let the process identify again.
+    EndSession,
 }
 
 /// How a process gets an event. By default, it gets nothing.
@@ -138,7 +142,7 @@ impl ProcessKnowledge {
     /// shards are reported as an outage.
     pub(super) fn postpone_guilds(&mut self, late: &[ShardId], shards: ShardTotal) -> Vec<Effect> {
         let guilds = self.guilds.postpone(|it| late.contains(&shard_for_guild(it, shards)));
-        if !self.gets_guilds() {
+        if !self.gets_guilds() || !self.library.tells_outages_apart() {
             return Vec::new();
         }
         guilds
@@ -147,16 +151,26 @@ impl ProcessKnowledge {
             .collect()
     }
 
-    /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones.
+    /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones. With
+    /// `is_anew`, all present ones follow, even those that the process has.
     pub(super) fn keep_guilds(
         &mut self,
         shard: ShardId,
         shards: ShardTotal,
         present: impl Iterator<Item = GuildId>,
+        is_anew: bool,
     ) -> Vec<Effect> {
         let is_of_shard = |guild| shard_for_guild(guild, shards) == shard;
+        let present: BTreeSet<_> = present.collect();
+        let needs_delete = |guild| !present.contains(&guild) || is_anew && self.is_available(guild);
+        if self.gets_guilds()
+            && !self.library.tells_outages_apart()
+            && self.guilds().any(|guild| is_of_shard(guild) && needs_delete(guild))
+        {
+            return vec![Effect::EndSession];
+        }
         let mut effects = Vec::new();
-        for guild in self.guilds.keep(&present.collect(), is_of_shard) {
+        for guild in self.guilds.keep(&present, is_of_shard) {
             self.channels.iter_mut().for_each(|channels| channels.forget(guild));
             if self.gets_guilds() {
                 effects.push(write("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
@@ -188,7 +202,8 @@ impl ProcessKnowledge {
         let (name, guild) = (event.name.as_str(), event.guild);
         let mut prepared = PreparedEvent::default();
         if name == "READY" {
-            prepared.before = self.keep_guilds(shard, shards, named_by_ready(data).into_iter());
+            prepared.before =
+                self.keep_guilds(shard, shards, named_by_ready(data).into_iter(), true);
         } else if self.shows_call(event, data, now, &mut prepared.before) {
             prepared.data = self.filter(name, guild, data, &mut prepared.before);
         }
@@ -253,7 +268,8 @@ impl ProcessKnowledge {
             before.push(Effect::LeaveCall(guild));
         }
         let Showing { has_outage, data } = self.guilds.show(guild, silent.unwrap_or(data));
-        if has_outage {
+        // Without data, the outage is one that Discord has reported.
+        if has_outage && (data.is_none() || self.library.tells_outages_apart()) {
             before.push(write("GUILD_DELETE", unavailable(guild).to_string()));
         }
         data
@@ -294,6 +310,7 @@ mod tests {
             Effect::Write { name, .. } => *name,
             Effect::LeaveCall(_) => "leave",
             Effect::JoinCall(..) => "join",
+            Effect::EndSession => "op 9",
         };
         effects.iter().map(name).collect()
     }
@@ -328,6 +345,35 @@ mod tests {
 
         assert_eq!(names(&first), ["GUILD_CREATE"]);
         assert_eq!(names(&second), ["GUILD_DELETE", "GUILD_CREATE", "CHANNEL_DELETE"]);
+    }
+
+    #[test]
+    fn an_unknown_library_identifies_again_instead_of_getting_an_outage_or_a_leave() {
+        let (same, without) = (r#"{"guilds":[{"id":"5"}]}"#, r#"{"guilds":[]}"#);
+        let mut process = process(Library::Unknown);
+        assert_eq!(prepare(&mut process, "READY", same).before, [], "it still awaits the guild");
+        assert_eq!(prepare(&mut process, "READY", without).before, [Effect::EndSession]);
+
+        process.guild(GUILD, "{}".to_owned());
+
+        assert_eq!(prepare(&mut process, "READY", same).before, [Effect::EndSession]);
+        assert_eq!(
+            process.keep_guilds(ShardId(0), ShardTotal::ONE, [GUILD].into_iter(), false),
+            []
+        );
+    }
+
+    #[test]
+    fn an_unknown_library_gets_only_the_outages_that_discord_has_sent() {
+        let (mut process, outage) = (process(Library::Unknown), unavailable(GUILD).to_string());
+        assert_eq!(process.postpone_guilds(&[ShardId(0)], ShardTotal::ONE), []);
+
+        for _ in 0..2 {
+            let created = prepare(&mut process, "GUILD_CREATE", r#"{"id":"5"}"#);
+            assert!(created.before.is_empty() && created.data.is_some());
+        }
+
+        assert!(prepare(&mut process, "GUILD_DELETE", &outage).data.is_some());
     }
 
     #[test]

@@ -354,8 +354,8 @@ impl BotSession<'_, '_> {
         let is_anew = self.life.is_live() && missed.is_none();
         let ids = || guilds.iter().map(|it| it.guild).collect();
         self.share(shard, || UpdateContent::Guilds { guilds: ids(), is_anew });
-        let leaves =
-            self.knowledge.keep_guilds(shard, self.shards, guilds.iter().map(|it| it.guild));
+        let present = guilds.iter().map(|listed| listed.guild);
+        let leaves = self.knowledge.keep_guilds(shard, self.shards, present, missed.is_none());
         self.apply(leaves);
         let lacks = |guild| missed.is_none() || !self.knowledge.is_available(guild);
         let unread =

@@ -148,6 +148,8 @@ pub(super) struct BotSession<'a, 'c> {
     held: SessionCommands,
     waiting: SessionWaiting,
     knowledge: ProcessKnowledge,
+    /// Whether the process needs guilds anew, and its library can get them only in a new session.
+    needs_new_ready: bool,
     progress: ReadProgress,
     counter: SessionCounter,
     /// The journal's position of the last event that an earlier process has had.
@@ -218,6 +220,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             held: SessionCommands::default(),
             waiting: SessionWaiting::new(gateway.supervised.crash_scope(&claim.process)),
             knowledge: ProcessKnowledge::new(library, intents, calls),
+            needs_new_ready: false,
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             counter: gateway.counters.of(bot_shard, now),
             last_repeat: 0,
@@ -346,6 +349,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
         }
         self.advance_phase()?;
         self.write_unless_overtaken();
+        if self.needs_new_ready {
+            let (bot_shard, library) = (self.claim.process.bot_shard, &self.claim.process.library);
+            info!(%bot_shard, library, "a process of the bot needs its guilds anew, so it has to identify again; its events wait");
+            return Err(Interruption::Invalid);
+        }
         // A process without guilds has nothing more to read, so its start can end at once.
         self.advance_phase()?;
         if self.life.has_started() {

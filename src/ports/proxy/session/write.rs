@@ -20,7 +20,7 @@ impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
     pub(super) fn write_waiting(&mut self) {
         let gets_events = self.life.gets_events() && !self.is_pausing();
-        while self.progress.has_room() {
+        while self.progress.has_room() && !self.needs_new_ready {
             if gets_events && let Some(event) = self.subscriptions.next_early_event() {
                 self.write_event(event);
             } else if (self.loads.has_guilds() || self.progress.has_unread_guilds())
@@ -110,6 +110,7 @@ impl BotSession<'_, '_> {
                 Effect::JoinCall(guild, frame) => {
                     self.commands.send(CommandTarget::Call(guild), frame)
                 }
+                Effect::EndSession => self.needs_new_ready = true,
             }
         }
     }

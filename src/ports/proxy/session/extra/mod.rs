@@ -66,6 +66,8 @@ pub(in crate::proxy) struct ExtraClient<'a, 'c> {
     /// Only its wait for the ready listeners is used.
     wait: SessionLife,
     has_joined_call: bool,
+    /// Whether the client needs guilds anew, and its library can get them only in a new session.
+    needs_new_ready: bool,
     commands: CommandQueues,
     members: MemberAnswers,
 }
@@ -113,6 +115,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             queue,
             wait: SessionLife::new(true, now),
             has_joined_call: false,
+            needs_new_ready: false,
             members: MemberAnswers::new(commands.clone(), OldLists::default()),
             commands,
         }
@@ -150,6 +153,9 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 Some(update) = self.client.updates.recv() => self.take_update(update)?,
             }
             self.write_waiting();
+            if self.needs_new_ready {
+                return Err(BotDisconnect::Refused(4009, "the client needs its guilds anew"));
+            }
         }
         info!(%bot_shard, "the bot's main client has gone or has fewer intents, so this one takes over");
         Ok(self
@@ -276,6 +282,9 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 for (guild, data) in guilds.into_iter().zip(all) {
                     if data.is_none() {
                         self.unavailable.insert(guild);
+                        if !self.known.knowledge.library().tells_outages_apart() {
+                            continue;
+                        }
                     }
                     let data = data.unwrap_or_else(|| unavailable(guild).to_string());
                     let effects = self.known.knowledge.guild(guild, data);
@@ -321,7 +330,11 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     }
 
     fn write_waiting(&mut self) {
-        while self.has_read_ready() && self.reading.is_none() && self.known.progress.has_room() {
+        while self.has_read_ready()
+            && !self.needs_new_ready
+            && self.reading.is_none()
+            && self.known.progress.has_room()
+        {
             if !self.unread.is_empty() {
                 return self.ask_for_guilds();
             }
@@ -394,8 +407,12 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 self.unread.extend(wanted.filter(lacks));
                 if is_anew {
                     let others: Vec<_> = knowledge.guilds().filter(|it| !source.has(*it)).collect();
-                    let leaves =
-                        knowledge.keep_guilds(shard, shards, guilds.into_iter().chain(others));
+                    let leaves = knowledge.keep_guilds(
+                        shard,
+                        shards,
+                        guilds.into_iter().chain(others),
+                        true,
+                    );
                     self.apply(leaves);
                 }
             }
@@ -406,8 +423,10 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     /// after the calls.
     fn apply(&mut self, effects: Vec<Effect>) {
         for effect in effects {
-            if let Effect::Write { name, data } = effect {
-                self.write(name, &data);
+            match effect {
+                Effect::Write { name, data } => self.write(name, &data),
+                Effect::EndSession => self.needs_new_ready = true,
+                Effect::LeaveCall(_) | Effect::JoinCall(..) => {}
             }
         }
     }
