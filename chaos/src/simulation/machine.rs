@@ -296,6 +296,7 @@ impl Machine {
         (config.http_addr, config.gateway_addr) = (any_port, Some(any_port));
         (config.bot_addr, config.discord_addr) = (None, None);
         config.discord_api = API.parse().expect("it is a URL");
+        config.repeats = !self.world.events.lock().forbids_repeats;
         config.format_max = self.format_max;
         config.token = Token::parse(TOKEN);
         config.total_shards = ShardTotal::new(plan.shards).ok();

@@ -17,7 +17,7 @@ async fn most_commands_outlive_the_machine_of_a_bot_that_needs_twenty_seconds() 
     for folder in (0..3).map(|nth| machines.folder(nth)) {
         fs::copy(place("held.mjs"), folder.join("answers.mjs")).expect("a file");
     }
-    machines.form("--hold-commands 60s").await;
+    machines.form("--hold-commands 60s --bot-moves always --repeats on").await;
     (0..3).for_each(|nth| fs::write(machines.folder(nth).join("slow"), "20").expect("a file"));
     let guilds = machines.nodes.guilds();
     let (mut answered, mut sent) = (0_usize, 0_usize);

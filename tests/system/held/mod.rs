@@ -177,7 +177,14 @@ pub(crate) async fn launch(
     let command = [PATIENT, "--log-level=info", "--", program.as_str(), script.as_str()];
     let path = env::var("PATH").expect("every shell sets it");
     let variables = [&[("PATH", path.as_str()), ("BOTS_OWN_TOKEN", TOKEN)], variables].concat();
-    Some(Nodes::launch_on(discord, shards, count, &[settings, &command[..]].concat(), &variables))
+    let moves: &[_] = if count > 1 { &["--bot-moves=always"] } else { &[] };
+    Some(Nodes::launch_on(
+        discord,
+        shards,
+        count,
+        &[settings, moves, &command].concat(),
+        &variables,
+    ))
 }
 
 /// The rest of each line of the bot that begins with this word.

@@ -24,7 +24,8 @@ const REFUSED: u64 = 1 << 8;
 async fn launch(count: usize, shards: u32) -> Nodes {
     let discord =
         Options { disallowed_intents: REFUSED, tiny_guilds: true, ..small_bot(shards, 0.0) };
-    let nodes = Nodes::launch(discord, count, &[PATIENT, "--", "/bin/sleep", "600"]).await;
+    let settings = [PATIENT, "--bot-moves=always", "--", "/bin/sleep", "600"];
+    let nodes = Nodes::launch(discord, count, &settings).await;
     let client = reqwest::Client::new();
     for nth in 0..count {
         let url = format!("http://{}/api/v10/gateway/bot", nodes.gateway(nth));

@@ -10,7 +10,7 @@ use super::{Chat, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_resumes_elsewhere_when_its_entry_node_stops_or_is_killed() {
-    let mut nodes = Nodes::start(3, &[]).await;
+    let mut nodes = Nodes::start(3, &["--repeats=on"]).await;
     let process = Process::start(nodes.gateway(1), [0, 1]).await;
     let chat = Chat::start(&nodes);
 

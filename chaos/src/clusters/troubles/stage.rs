@@ -192,6 +192,8 @@ impl Stage {
         program.clone_into(&mut self.cluster.nodes.program);
         let mut command = self.cluster.nodes.node_command(nth);
         command.envs(std::env::var_os("APOLO_LOG").map(|level| ("APOLO_LOG", level)));
+        // The bot must get every event, also after the loss of its entry node.
+        command.env("APOLO_REPEATS", "on");
         // A FUSE volume admits only the group that has mounted it.
         if self.volumes.is_empty() {
             command.gid(group_of(nth));

@@ -71,7 +71,7 @@ async fn a_discord_py_bot_is_deployed_with_any_number_of_shards_as_if_connected_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_three_replicas_one_sends_the_reminders_and_a_spare_serves_once_that_one_has_died() {
-    let nodes = Nodes::start(3, &["--spares", PATIENT]).await;
+    let nodes = Nodes::start(3, &["--spares", "--repeats=on", PATIENT]).await;
     let service = Service::start((0..3).map(|nth| nodes.gateway(nth)).collect()).await;
     let stored = nodes.guilds();
     for script in [DISCORD_JS, DISCORD_PY].into_iter().filter(|script| script.can_run()) {

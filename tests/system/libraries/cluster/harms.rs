@@ -65,7 +65,8 @@ async fn after_its_resume_discord_py_keeps_a_channel_that_is_deleted_during_an_o
 async fn start(script: Script, count: usize) -> Option<(Nodes, Bot, GuildId, Service)> {
     script.can_run().then_some(())?;
     let intents = "--intents=UNPRIVILEGED,GUILD_MEMBERS";
-    let nodes = Nodes::start_with(small_bot(1, 0.0), count, &[intents, PATIENT]).await;
+    let nodes =
+        Nodes::start_with(small_bot(1, 0.0), count, &[intents, "--repeats=on", PATIENT]).await;
     let service = Service::start(vec![nodes.gateway(0)]).await;
     let variables = [("STORED", "[]"), ("SHARDS", "[0]"), ("SHARD_COUNT", "1"), ("MEMBERS", "1")];
     let mut bot = script.run(&service.url(), &variables);

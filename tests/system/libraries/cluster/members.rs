@@ -103,7 +103,7 @@ async fn restart(bot: &mut Bot, nodes: &Nodes, nth: usize) -> Duration {
 /// Returns how long the bot took to be ready after a crash, and after the loss of its machine.
 async fn keeps_its_members(guilds: u64, settings: &[&str]) -> [Duration; 2] {
     let discord = Options { guilds, tiny_guilds: true, ..small_bot(3, 0.0) };
-    let settings = [&["--intents=GUILDS,GUILD_MEMBERS"], settings].concat();
+    let settings = [&["--intents=GUILDS,GUILD_MEMBERS", "--repeats=on"], settings].concat();
     let mut nodes = Nodes::start_with(discord, 3, &settings).await;
     let first = nodes.owner(ShardId(0)).await;
     let [second, third] = [1, 2].map(|nth| (first + nth) % 3);

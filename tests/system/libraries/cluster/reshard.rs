@@ -53,7 +53,7 @@ fn longest_wait(bot: &Bot, known: usize) -> i64 {
 #[ignore = "takes minutes"]
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn bots_go_on_through_many_reshardings() {
-    let mut nodes = Nodes::start(3, &[]).await;
+    let mut nodes = Nodes::start(3, &["--repeats=on"]).await;
     let (service, stored) = (Service::start(vec![nodes.gateway(0)]).await, nodes.guilds());
     let shares = match setting("TRIAL_BOT_SHARDS", 5) {
         1 => vec![Share::ALL],

@@ -21,7 +21,8 @@ pub(super) const SHARDS: u32 = 6;
 const STAYS_FOR: Duration = Duration::from_secs(1);
 
 pub(super) async fn start(discord: Options, count: usize) -> Nodes {
-    Nodes::start_with(discord, count, &["--intents=UNPRIVILEGED,GUILD_MEMBERS"]).await
+    Nodes::start_with(discord, count, &["--intents=UNPRIVILEGED,GUILD_MEMBERS", "--repeats=on"])
+        .await
 }
 
 /// The shards of each node.
