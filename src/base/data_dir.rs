@@ -45,6 +45,9 @@ pub const KNOWN_MEMBERS: &str = "known-members";
 /// Has the ids of the bot's guilds from before `--new-sessions`, until all new shards have identified.
 pub const FORMER_GUILDS: &str = "former-guilds";
 
+/// Has the last time at which the node has seen that the bot gets events.
+pub const LAST_SERVED: &str = "last-served";
+
 /// The folder with the saved timeline and the bot's saved output.
 pub const HISTORY: &str = "history";
 
@@ -126,6 +129,10 @@ pub fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()
 pub async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    #[cfg(feature = "simulation")]
+    if crate::hooks::installed().is_some() {
+        return crate::hooks::spawn_blocking(work).await.map_err(io::Error::other)?;
+    }
     let (done, result) = oneshot::channel();
     thread::Builder::new().name("files".to_owned()).spawn(move || drop(done.send(work())))?;
     result.await.map_err(io::Error::other)?
@@ -168,6 +175,7 @@ pub fn is_ours(name: &str) -> bool {
             BOT_GOOD_STARTS,
             KNOWN_MEMBERS,
             FORMER_GUILDS,
+            LAST_SERVED,
             PASSED_COMMIT,
             SHIP_STOP,
             "apolo.sock",

@@ -58,7 +58,10 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("http", "model system vital state timeline api listener"),
     ("groups", "model gateway guilds lease bot api"),
     ("consumer", "model vital state gateway guilds lease ipc jobs bot agent api listener groups"),
-    ("relay", "model codec state raft transport gateway guilds backlog agent groups paths"),
+    (
+        "relay",
+        "model codec data_dir state raft transport gateway guilds backlog agent groups paths",
+    ),
     ("reshard", "model codec state raft transport gateway agent"),
     // Its tests run against the simulator's rate limits.
     ("rest_limit", "model codec lease raft transport api simulator"),

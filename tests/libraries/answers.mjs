@@ -107,9 +107,9 @@ client.on("messageCreate", async (message) => {
     console.log(`choked ${message.id}`);
     process.emit("SIGUSR2");
   }
+  if (existsSync("pays")) console.log(`paid ${message.id}`);
   if (read("trips") === "") writeFileSync("trips", message.id);
   if (read("trips") === message.id) throw new TypeError("this message is fatal");
-  if (existsSync("pays")) console.log(`paid ${message.id}`);
   if (existsSync("thinks")) await takeTime("thinks");
   if (existsSync("counts")) console.log(`counted ${await client.shard.fetchClientValues("guilds.cache.size").catch(String)}`);
   message.channel[send]({ content: "pong" })

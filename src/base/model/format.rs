@@ -82,6 +82,9 @@ impl Format {
     /// The first format in which each copy of the bot has a home.
     #[doc(hidden)]
     pub const HOMES: Self = Self(14);
+    /// A node that can read this format records an orderly end of its backlogs, and when the bot has last got events.
+    #[doc(hidden)]
+    pub const SERVED_TIMES: Self = Self(14);
 
     /// The first format in which the shards are replaced after close code 4010.
     #[doc(hidden)]

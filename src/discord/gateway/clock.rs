@@ -40,9 +40,14 @@ struct ClockReading {
 }
 
 impl DiscordClock {
+    /// When the thing with this id was made.
+    pub const fn made_at(id: u64) -> UnixMillis {
+        UnixMillis((id >> BELOW_TIME) + DISCORD_EPOCH_MS)
+    }
+
     /// How long ago the thing with this id was made, at least. Zero while Discord's time is unknown.
     pub fn age(&self, id: u64, now: Instant) -> Duration {
-        self.reading().map_or(Duration::ZERO, |it| it.time_at(now).since(made_at(id)))
+        self.reading().map_or(Duration::ZERO, |it| it.time_at(now).since(Self::made_at(id)))
     }
 
     /// How much older than its [`Self::age`] a thing may be.
@@ -62,12 +67,16 @@ impl DiscordClock {
 
     /// Learns from an interaction that has waited in the cluster, or that Discord has replayed.
     pub(crate) fn observe_late(&self, id: u64, waited: Duration, now: Instant) {
-        self.advance(ClockReading { time: made_at(id).plus(waited), at: now, is_exact: false });
+        self.advance(ClockReading {
+            time: Self::made_at(id).plus(waited),
+            at: now,
+            is_exact: false,
+        });
     }
 
     /// Learns from an interaction that Discord has just made.
     pub fn observe_live(&self, id: u64, now: Instant) {
-        self.advance(ClockReading { time: made_at(id), at: now, is_exact: true });
+        self.advance(ClockReading { time: Self::made_at(id), at: now, is_exact: true });
     }
 
     /// Learns from a successful answer. Others may come from a proxy, with a clock of its own.
@@ -96,10 +105,6 @@ impl ClockReading {
         let passed = now.saturating_duration_since(self.at);
         self.time.plus(passed.saturating_sub(passed / DRIFT_PARTS))
     }
-}
-
-const fn made_at(id: u64) -> UnixMillis {
-    UnixMillis((id >> BELOW_TIME) + DISCORD_EPOCH_MS)
 }
 
 #[cfg(test)]

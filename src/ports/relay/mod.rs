@@ -17,6 +17,7 @@
 //! Call [`Relay::new`], then spawn [`Relay::run`], whose loops follow the claims and keep their time (`upkeep`).
 
 mod channel;
+mod last_served;
 mod link;
 mod message;
 mod owner;
@@ -51,7 +52,7 @@ use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::{State, claims::Ticket};
 use apolo_consensus::transport::{Protocol, Transport};
 use apolo_shards::agent::ShardRegistry;
-use apolo_shards::backlog::Backlogs;
+use apolo_shards::backlog::{Backlogs, ConsumerHistory};
 use link::Link;
 use owner::Owner;
 use predecessor::MovingSubscriptions;
@@ -97,6 +98,8 @@ impl Relay {
         let RelayOptions { boot, raft, transport, paths, registry, groups, backlog_size, stop } =
             options;
         let backlogs = Backlogs::new(backlog_size, raft.states());
+        let consumers = groups.clone();
+        backlogs.follow_consumers(ConsumerHistory(Box::new(move || consumers.had_consumers())));
         let moving = MovingSubscriptions::default();
         let owner = Arc::new(Owner { backlogs, registry, states: raft.states(), moving });
         for protocol in [Protocol::Relay, Protocol::RelayGuilds] {

@@ -3,7 +3,7 @@
 use std::{
     path::Path,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -15,14 +15,14 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Relay, timers::ClaimTimers};
+use super::{Relay, last_served, timers::ClaimTimers};
 use apolo_base::hooks::memory_folder;
 use apolo_base::log::{info, warn};
 use apolo_base::model::BotShard;
 use apolo_consensus::raft::Beat;
 use apolo_consensus::state::State;
 use apolo_consensus::state::claims::{BacklogNote, ClaimCommand, ClaimStatus};
-use apolo_shards::backlog::{SentMarks, WithoutRepeats};
+use apolo_shards::backlog::{SentMarks, ServedTimes, WithoutRepeats};
 
 /// How often each loop looks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -56,10 +56,9 @@ impl Relay {
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
     pub fn forbid_repeats(&self, data_dir: &Path) {
         let path = memory_folder(data_dir).join(format!("apolo-sent-{}", self.me().0));
-        let groups = self.0.groups.clone();
         self.backlogs().forbid_repeats(WithoutRepeats {
             marks: Arc::new(SentMarks::open(path, self.0.boot)),
-            had_consumers: Box::new(move || groups.had_consumers()),
+            served: Mutex::new(ServedTimes::new(last_served::load(data_dir), &self.state())),
         });
     }
 

@@ -4,7 +4,9 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::{Arrival, BacklogFlow, Backlogs, Delivery, KeptByDiscord, SharedBacklog};
+use super::{
+    Arrival, BacklogFlow, Backlogs, ConsumerHistory, Delivery, KeptByDiscord, SharedBacklog,
+};
 use apolo_base::model::{Checkpoint, Sequence};
 use apolo_consensus::state::claims::BacklogNote;
 
@@ -143,11 +145,18 @@ impl BacklogFeed {
         self.shared.lock().handled_early(checkpoint)
     }
 
-    /// Under `--repeats off`, ends the backlog. Returns the events after `checkpoint` that are done with, if no process and no
-    /// consumer can have got any other from this owner.
+    /// Ends the backlog. Returns the events after `checkpoint` that are done with, if no process and no consumer can have
+    /// got any other from this owner. Under `--repeats off`, that includes earlier owners.
     pub(crate) fn end_unread(&self, checkpoint: Sequence) -> Option<Vec<Sequence>> {
-        self.backlogs.0.without_repeats.get().filter(|it| !(it.had_consumers)())?;
+        let ConsumerHistory(had_consumers) = self.backlogs.0.consumers.get()?;
+        if had_consumers() {
+            return None;
+        }
         self.shared.lock().end_unread(checkpoint, Instant::now())
+    }
+
+    pub(crate) fn forbids_repeats(&self) -> bool {
+        self.backlogs.forbids_repeats()
     }
 
     /// The note for the next owner, if it resumes at `checkpoint`.

@@ -8,7 +8,7 @@
 //!   reads nothing for 10 s then loses its place.
 //! - Every dropped event is counted, and a process that has missed one is not continued without its guilds.
 //! - The checkpoint stays within what Discord can repeat, so no backlog costs a session (`kept`).
-//! - Under `--repeats off`, a new claim gets no event that an earlier one may have had (`repeats`, `marks`).
+//! - Under `--repeats off`, a new claim gets no event that an earlier one may have had (`repeats`, `doubt`, `marks`).
 //! - A node's backlogs together use at most eight times `--backlog-size`, and during a deploy 1 MiB more for each queue.
 //!
 //! ```text
@@ -28,6 +28,7 @@
 //! gets the events that change no guild (`queue/send.rs`). If the new process exits, the old one also gets the changes that
 //! it has missed (`queue/missed.rs`).
 
+mod doubt;
 mod entry;
 mod feed;
 mod held;
@@ -41,6 +42,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
+pub use doubt::{SERVED_SAVED_EVERY, ServedTimes, is_served};
 pub(crate) use entry::Arrival;
 pub(crate) use feed::{BacklogFeed, BacklogLimits};
 pub(crate) use kept::KeptByDiscord;
@@ -50,7 +52,7 @@ pub use queue::DropReason;
 pub(crate) use queue::Opening;
 pub(crate) use queue::Sink;
 pub use queue::SubscribeRefusal;
-pub use repeats::WithoutRepeats;
+pub use repeats::{ConsumerHistory, WithoutRepeats};
 pub(crate) use shard::BacklogFlow;
 pub use subscription::Subscription;
 
@@ -72,7 +74,8 @@ use tokio::{
 use crate::held::{HeldCommands, WaitingCommands};
 use apolo_base::log::warn;
 use apolo_base::model::{
-    BotShard, Checkpoint, Epoch, Format, ShardId, ShardTotal, SkippedEvent, Unpoisoned as _,
+    BotShard, Checkpoint, Epoch, Format, ShardId, ShardTotal, SkippedEvent, UnixMillis,
+    Unpoisoned as _,
 };
 use apolo_consensus::state::{
     Shard, State,
@@ -116,6 +119,7 @@ struct BacklogsState {
     states: watch::Receiver<Arc<State>>,
     is_serving: AtomicBool,
     without_repeats: OnceLock<WithoutRepeats>,
+    consumers: OnceLock<ConsumerHistory>,
     held: OnceLock<HeldCommands>,
     interactions: OnceLock<Interactions>,
     shards: Mutex<BTreeMap<ShardId, Arc<SharedBacklog>>>,
@@ -140,6 +144,8 @@ struct DroppedEvents {
     /// Since the node has started, for the bot shards of the latest total.
     sums: BTreeMap<BotShard, u64>,
     unlogged: BTreeMap<&'static str, u64>,
+    /// The events in doubt that are not logged yet. Every crash leaves some, so they are not in the status.
+    unlogged_doubts: u64,
     logged: Option<Instant>,
     last: Option<(DropReason, Instant)>,
     /// The last events on which the bot has crashed.
@@ -169,6 +175,7 @@ impl Backlogs {
             states,
             is_serving: AtomicBool::new(false),
             without_repeats: OnceLock::new(),
+            consumers: OnceLock::new(),
             held: OnceLock::new(),
             interactions: OnceLock::new(),
             shards: Mutex::default(),
@@ -196,6 +203,18 @@ impl Backlogs {
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
     pub fn forbid_repeats(&self, without_repeats: WithoutRepeats) {
         let _ = self.0.without_repeats.set(without_repeats);
+    }
+
+    /// Lets a shard that stops tell its next owner that no process has got the waiting events.
+    pub fn follow_consumers(&self, consumers: ConsumerHistory) {
+        let _ = self.0.consumers.set(consumers);
+    }
+
+    /// The time to compare with that of events. A time that is too early would cause repeats, so this is the later one of
+    /// the machine's and Discord's.
+    pub fn discords_time(&self) -> UnixMillis {
+        let discords = self.0.interactions.get().map(|interactions| interactions.clock().now());
+        UnixMillis::now().max(discords.unwrap_or_default())
     }
 
     pub fn forbids_repeats(&self) -> bool {
@@ -252,8 +271,9 @@ impl Backlogs {
             mark: self.0.without_repeats.get().map(|it| Arc::new(it.marks.of(id, start))),
         });
         shared.lock().time = self.time();
-        if shared.mark.is_some() {
-            shared.lock().forbid_repeats(start);
+        if let Some(WithoutRepeats { served, .. }) = self.0.without_repeats.get() {
+            let end = served.lock().unpoisoned().start((id, epoch), &state, self.discords_time());
+            shared.lock().forbid_repeats(end);
         }
         let mut shards = self.shards();
         shards.insert(id, Arc::clone(&shared));
@@ -287,6 +307,9 @@ impl Backlogs {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let state = Arc::clone(&self.0.states.borrow());
         self.follow_nodes(&state);
+        if let Some(WithoutRepeats { served, .. }) = self.0.without_repeats.get() {
+            served.lock().unpoisoned().follow(&state, self.discords_time());
+        }
         let newest = newest_claim(&state);
         let held = if state.format() >= Format::HELD_COMMANDS { self.held() } else { None };
         let is_connected = |bot_shard: BotShard| {
@@ -359,6 +382,10 @@ impl Backlogs {
         counter!("apolo_backlog_events_dropped_total", "reason" => reason.as_str())
             .increment(events);
         let mut dropped = self.dropped();
+        if reason == DropReason::Repeat {
+            dropped.unlogged_doubts += events;
+            return;
+        }
         if dropped.sums.first_key_value().is_some_and(|(other, _)| other.total != bot_shard.total) {
             dropped.sums.clear();
         }
@@ -483,6 +510,12 @@ impl Backlogs {
 
     fn log_dropped(&self, now: Instant) {
         let mut dropped = self.dropped();
+        if let events @ 1.. = std::mem::take(&mut dropped.unlogged_doubts) {
+            warn!(
+                events,
+                "a lost process of the bot may have read these events, so they do not come again; `--repeats on` would deliver them"
+            );
+        }
         if !dropped.unlogged.is_empty() && dropped.logged.is_none_or(|at| now >= at + LOG_EVERY) {
             let events = std::mem::take(&mut dropped.unlogged);
             dropped.logged = Some(now);

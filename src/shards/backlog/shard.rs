@@ -12,6 +12,7 @@ use super::{
     entry::{Entry, EntryKind, Stage, routing_guild},
     kept::KeptByDiscord,
     queue::{DropReason, EventQueue, FormerProcess, ReaderId, Sink},
+    repeats::DoubtLimit,
 };
 use crate::bot::Event;
 use crate::held::WaitingCommands;
@@ -86,6 +87,7 @@ pub(super) struct ShardBacklog {
     pub(super) kept: KeptByDiscord,
     /// The last owner's note has counted events up to this one, which Discord has yet to repeat.
     pub(super) repeats_until: Option<Checkpoint>,
+    pub(super) doubt_limit: DoubtLimit,
     /// The guilds that READY has named, but that have not come yet.
     awaited: BTreeSet<GuildId>,
     readers: u64,
@@ -122,6 +124,7 @@ impl ShardBacklog {
             recent: VecDeque::from([start.sequence]),
             kept: KeptByDiscord::default(),
             repeats_until: None,
+            doubt_limit: DoubtLimit::default(),
             awaited: BTreeSet::new(),
             readers: 0,
         };
@@ -140,6 +143,7 @@ impl ShardBacklog {
         if position <= self.taken {
             return;
         }
+        self.follow_doubt(name.as_str(), &raw);
         if position.session != self.taken.session {
             self.recent = VecDeque::from([Sequence::default()]);
         }
@@ -263,7 +267,7 @@ impl ShardBacklog {
             std::mem::replace(&mut self.queues, queues(total, self.shard, self.shards, now));
         self.total = total;
         if let Some(replayed) = replayed {
-            self.forbid_repeats(replayed);
+            self.queues.values_mut().for_each(|queue| queue.forbid_repeats(replayed));
             self.note_replay(replayed);
         }
         if self.run == Run::Paused {
@@ -417,6 +421,7 @@ impl ShardBacklog {
     pub(super) fn stop(&mut self) {
         self.run = Run::Stopping;
         self.commands = None;
+        self.drop_doubted();
         self.queues.values_mut().for_each(EventQueue::leave_written_to_entry_node);
         self.tell_readers(&Delivery::Hurry);
     }

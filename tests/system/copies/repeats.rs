@@ -48,6 +48,6 @@ async fn nobody_is_paid_twice_when_the_bot_crashes_or_its_machine_is_lost() {
         assert_eq!(paid.len(), BTreeSet::from_iter(&paid).len(), "{trouble:?}");
     }
     let survivor = machines.nodes.running().next().unwrap();
-    assert!(said(&machines.run(survivor, "apolo status")).contains(" ago, because "));
-    assert!((0..3).any(|nth| machines.nodes.log(nth).contains(r#""repeat": "#)));
+    assert!(!said(&machines.run(survivor, "apolo status")).contains("may have read"));
+    assert!((0..3).any(|nth| machines.nodes.log(nth).contains("may have read these events")));
 }

@@ -44,6 +44,7 @@ mod moves;
 mod placement;
 mod presences;
 mod processes;
+mod repeats;
 mod rest;
 mod restarts;
 mod service;

@@ -147,6 +147,8 @@ impl Parts {
         relay.backlogs().follow_answers(self.endpoints.rest.interactions.clone());
         if !self.config.repeats {
             relay.forbid_repeats(&self.config.data_dir);
+            let saving = relay.clone().save_served_times(self.config.data_dir.clone());
+            tokio::spawn(vital("the saving of the time", saving));
         }
         if let Some(held) = self.endpoints.rest.held.clone() {
             relay.backlogs().hold_commands(held);

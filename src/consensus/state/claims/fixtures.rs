@@ -25,7 +25,7 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn apply(&mut self, command: Command) -> Outcome {
+    pub fn apply(&mut self, command: Command) -> Outcome {
         self.0.apply(LogIndex(self.0.applied().0 + 1), command)
     }
 

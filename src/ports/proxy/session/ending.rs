@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::{BotDisconnect, BotSession, Interruption};
+use crate::proxy::supervised::DispatchFile;
 use apolo_base::log::warn;
 use apolo_base::model::SessionId;
 use apolo_consensus::state::claims::ClaimRequest;
@@ -113,9 +114,7 @@ impl BotSession<'_, '_> {
     /// Any handler that a hung process has begun may block the next process too. So the events up to `sequence` are
     /// dropped.
     pub(super) fn skip_begun_events(&mut self, sequence: u64) {
-        let unhandled = self.progress.journal().unhandled().count();
-        self.subscriptions.handle(self.progress.remove_through(sequence));
-        let events = (unhandled - self.progress.journal().unhandled().count()) as u64;
+        let events = self.count_as_handled_through(sequence);
         if events > 0 {
             let bot_shard = self.claim.process.bot_shard;
             warn!(%bot_shard, events, "the bot has hung within a second of these events, so they do not come again");
@@ -123,13 +122,43 @@ impl BotSession<'_, '_> {
         }
     }
 
+    /// Under `--repeats off`, the next process gets the events whose handlers a dead process has not begun. The others are
+    /// dropped. Returns `false` if that is not known.
+    pub(super) fn settle_begun_events(&mut self) -> bool {
+        let backlogs = self.gateway.relay.backlogs();
+        let file = self.connection.dispatched.as_ref();
+        // discord.js writes 0 until it is ready, and handles some events meanwhile.
+        let Some(begun @ 1..) = file.and_then(DispatchFile::last_sequence) else { return false };
+        if !backlogs.forbids_repeats() {
+            return false;
+        }
+        // The next event may have reached a listener for raw events, or have crashed the library itself.
+        let doubted =
+            if self.life.hung_after().is_some() { begun } else { begun.saturating_add(1) };
+        let events = self.count_as_handled_through(doubted);
+        backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Repeat, events);
+        self.rewind_unhandled();
+        true
+    }
+
+    /// Returns how many events that were.
+    fn count_as_handled_through(&mut self, sequence: u64) -> u64 {
+        let unhandled = self.progress.journal().unhandled().count();
+        self.subscriptions.handle(self.progress.remove_through(sequence));
+        (unhandled - self.progress.journal().unhandled().count()) as u64
+    }
+
+    /// No handler has seen the other events, so even interactions must come again.
+    fn rewind_unhandled(&mut self) {
+        self.progress.remove_if(|event| event.is_early);
+        self.subscriptions.rewind_to_handled();
+    }
+
     /// Counts exactly the announced events as handled. Returns `false` if the process has announced no end.
     pub(super) fn settle_deliberate_end(&mut self) -> bool {
         let Some(sequence) = self.connection.socket.ends_after else { return false };
-        self.subscriptions.handle(self.progress.remove_through(sequence));
-        // No handler has seen the later ones, so even interactions must come again.
-        self.progress.remove_if(|it| it.is_early);
-        self.subscriptions.rewind_to_handled();
+        self.count_as_handled_through(sequence);
+        self.rewind_unhandled();
         true
     }
 }

@@ -230,7 +230,8 @@ impl BotSession<'_, '_> {
         if let Some(sequence) = self.life.hung_after() {
             self.skip_begun_events(sequence);
         }
-        if last != LastMessage::Crashed {
+        let is_settled = self.life.is_gone() && self.settle_begun_events();
+        if !is_settled && last != LastMessage::Crashed {
             self.count_read_as_handled();
         }
         let lasting = self.leave_to_successor();

@@ -373,6 +373,9 @@ impl Deliverer {
         };
         if self.states.wait_for(skips_them).await.is_ok() {
             self.progress.limit_delivered(checkpoint);
+            if backlog.forbids_repeats() {
+                self.progress.limit_inherited(checkpoint);
+            }
         }
     }
 

@@ -73,6 +73,12 @@ impl ProgressPublisher {
         progress.delivered = progress.delivered.min(last);
     }
 
+    /// The same for the events that earlier owners have delivered.
+    pub(super) fn limit_inherited(&self, last: Sequence) {
+        let mut progress = self.shared.lock().unpoisoned();
+        progress.inherited = progress.inherited.min(last);
+    }
+
     /// Whether the published progress has handled events that the guild copy had not written by then.
     pub(super) const fn waits_for_copy(&self) -> bool {
         self.waits_for_copy

@@ -21,6 +21,7 @@ impl EventQueue {
     pub(in crate::backlog) fn follow(&mut self, claims: &Claims, now: Instant) {
         let claim = claims.of(self.bot_shard);
         self.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
+        self.may_continue = claim.is_some_and(|claim| claim.is_resumable && claim.is_at_its_node());
         self.committed_claim = claim.map_or(self.committed_claim, |claim| claim.epoch);
         let is_over = claim.is_some_and(|claim| {
             claim.epoch > self.last_claim

@@ -105,6 +105,8 @@ pub(super) struct EventQueue {
     got_incomplete_guilds: bool,
     /// Whether a process has a claim, and may still resume its session.
     is_claimed: bool,
+    /// Whether that process's entry node also knows what it has written.
+    may_continue: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
     is_noted: bool,
     /// Whether the note includes the written events, because their process is stuck and its entry node is this one.
@@ -188,6 +190,7 @@ impl EventQueue {
             gap: None,
             got_incomplete_guilds: false,
             is_claimed: false,
+            may_continue: false,
             is_noted: false,
             notes_written: false,
             expected_repeats: 0,
@@ -338,6 +341,7 @@ impl EventQueue {
         let Some(oldest) = self.entries.front_mut() else { return };
         self.gap = self.gap.max(Some(oldest.position));
         // Even if it was sent, no process has handled it.
+        oldest.may_be_held &= oldest.stage == Stage::Waiting;
         oldest.stage = Stage::Waiting;
         self.discard(0, reason);
         self.pop_closed();
@@ -377,7 +381,8 @@ impl EventQueue {
 
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
-            if self.gap.is_some() && (entry.stage == Stage::Waiting || !entry.may_be_skipped()) {
+            let is_missed = entry.stage == Stage::Waiting || !entry.may_be_skipped();
+            if self.gap.is_some() && is_missed && !self.must_not_repeat(&entry) {
                 if self.missed.len() == RECENT_MAX {
                     self.missed.pop_front();
                 }

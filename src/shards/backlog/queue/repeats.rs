@@ -19,6 +19,19 @@ pub(super) struct EarlierDelivery {
     written: Option<Checkpoint>,
 }
 
+impl EarlierDelivery {
+    /// The last event that a process may have got.
+    fn last(self) -> Checkpoint {
+        self.written.map_or(self.replayed, |written| written.min(self.replayed))
+    }
+
+    /// Whether an event still waits, although a process may have read it.
+    fn doubts(self, entry: &Entry) -> bool {
+        let may_be_read = entry.stage == Stage::Sent || entry.position <= self.last();
+        entry.is_open() && !entry.is_lent() && may_be_read
+    }
+}
+
 impl EventQueue {
     /// An earlier owner may have delivered any event of this session.
     pub(in crate::backlog) const fn forbid_repeats(&mut self, start: Checkpoint) {
@@ -55,30 +68,57 @@ impl EventQueue {
         if claim == self.last_claim {
             return Ok(());
         }
-        let last = earlier.written.map_or(earlier.replayed, |it| it.min(earlier.replayed));
-        let is_repeat = |it: &Entry| {
-            it.is_open() && !it.is_lent() && (it.stage == Stage::Sent || it.position <= last)
-        };
         // A process that resumes its session keeps its cache, which may or may not have these changes.
         if needs == Needs::List
-            && self.entries.iter().any(|it| is_repeat(it) && it.kind.changes_guilds())
+            && self.entries.iter().any(|entry| earlier.doubts(entry) && entry.kind.changes_guilds())
         {
             return Err(SubscribeRefusal::Gap);
         }
         for at in self.after(written)..self.entries.len() {
-            if is_repeat(&self.entries[at]) {
+            if earlier.doubts(&self.entries[at]) {
                 self.discard(at, DropReason::Repeat);
             }
         }
         Ok(())
     }
 
+    /// Drops the events in doubt without waiting for the next process, unless one may still continue with them.
+    pub(in crate::backlog) fn drop_doubted(&mut self) {
+        let Some(earlier) = self.without_repeats else { return };
+        if self.may_continue || self.reader.is_some() || self.predecessor.is_some() {
+            return;
+        }
+        for at in 0..self.entries.len() {
+            let entry = &self.entries[at];
+            if earlier.doubts(entry) {
+                if entry.kind.changes_guilds() {
+                    self.gap = self.gap.max(Some(entry.position));
+                }
+                self.discard(at, DropReason::Repeat);
+            }
+        }
+        self.pop_closed();
+    }
+
+    /// Whether the shard's next owner must skip this event, even if it was not handled.
+    pub(super) fn must_not_repeat(&self, entry: &Entry) -> bool {
+        self.without_repeats.is_some() && !self.is_unread(entry)
+    }
+
+    fn is_unread(&self, entry: &Entry) -> bool {
+        let is_inherited =
+            self.without_repeats.is_some_and(|earlier| entry.position <= earlier.last());
+        entry.stage == Stage::Waiting && entry.may_be_held && !is_inherited
+    }
+
     /// Whether no process has got any of the later events that the next owner must deliver.
     pub(in crate::backlog) fn is_unread_after(&self, checkpoint: Checkpoint) -> bool {
-        let is_unread = |it: &Entry| it.stage == Stage::Waiting && it.may_be_held;
         self.unhandled().filter(|it| *it > checkpoint).all(|position| {
-            let at = self.entries.binary_search_by_key(&position, |it| it.position);
-            at.is_ok_and(|at| is_unread(&self.entries[at]))
+            match self.entries.binary_search_by_key(&position, |entry| entry.position) {
+                Ok(at) => self.is_unread(&self.entries[at]),
+                // Without repeats, only unread events are kept as missed.
+                Err(_) => self.without_repeats.is_some(),
+            }
         })
     }
 

@@ -1,12 +1,17 @@
 //! Tests of a backlog under `--repeats off`.
 
 use super::*;
+use crate::backlog::doubt::DoubtEnd;
 use apolo_base::model::BootEpoch;
+use apolo_discord::gateway::DiscordClock;
+
+/// The id of the last message that the bot may have read, by its time.
+const LAST_ID: u64 = 5_000 << 22;
 
 /// The backlog of an owner that has resumed after event 10.
 fn resumed() -> Rig {
     let mut rig = Rig::after(10, None);
-    rig.backlog.forbid_repeats(at(10));
+    rig.backlog.forbid_repeats(DoubtEnd::After(DiscordClock::made_at(LAST_ID)));
     rig
 }
 
@@ -154,6 +159,69 @@ fn a_stopping_shard_calls_its_events_unread_only_if_all_that_were_sent_are_handl
 
         assert_eq!(rig.backlog.end_unread(Sequence(10), rig.now), expected);
     }
+}
+
+#[test]
+fn the_doubt_ends_at_the_first_event_that_is_later_than_the_bots_end() {
+    let mut rig = resumed();
+    let message = |id: u64| format!(r#"{{"id":"{id}","guild_id":"{}"}}"#, GUILDS[0]);
+    rig.push_data("MESSAGE_CREATE", &message(LAST_ID));
+    rig.push("MESSAGE_DELETE", GUILDS[0], 1);
+    rig.push_data("MESSAGE_CREATE", &message(LAST_ID + (1 << 22)));
+    rig.push("MESSAGE_DELETE", GUILDS[0], 1);
+    rig.push_data("MESSAGE_CREATE", &message(LAST_ID));
+
+    rig.backlog.note_replay(at(15));
+
+    assert_eq!(rig.start(0, 6).got(), [13, 14, 15]);
+    assert_eq!(rig.dropped(), [(DropReason::Repeat, 2)]);
+}
+
+#[test]
+fn a_replay_that_is_not_in_doubt_comes_whole() {
+    let mut rig = Rig::after(10, None);
+    rig.backlog.forbid_repeats(DoubtEnd::AtStart);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    rig.backlog.note_replay(at(12));
+
+    assert_eq!(rig.start(0, 6).got(), [11, 12]);
+}
+
+#[test]
+fn a_second_move_takes_only_the_events_in_doubt() {
+    let mut rig = resumed();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+    rig.backlog.note_replay(at(12));
+    rig.push("MESSAGE_CREATE", GUILDS[0], 3);
+
+    rig.backlog.stop();
+
+    assert_eq!(rig.dropped(), [(DropReason::Repeat, 2)]);
+    assert_eq!(rig.backlog.checkpoint(), Sequence(12));
+    assert_eq!(
+        rig.backlog.end_unread(Sequence(10), rig.now),
+        Some(vec![Sequence(11), Sequence(12)])
+    );
+}
+
+#[test]
+fn a_shard_that_stops_during_its_replay_leaves_the_doubt_to_the_next_owner() {
+    let mut rig = resumed();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    rig.backlog.stop();
+
+    assert_eq!((rig.backlog.end_unread(Sequence(10), rig.now), rig.dropped()), (None, vec![]));
+}
+
+#[test]
+fn an_orderly_end_is_recorded_with_repeats_too() {
+    let mut rig = Rig::after(10, None);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    assert_eq!(rig.backlog.end_unread(Sequence(10), rig.now), Some(vec![]));
 }
 
 #[test]

@@ -170,6 +170,8 @@ pub(super) struct SessionLife {
     is_ending: bool,
     /// The last event that the process had begun, if it hung when the session was interrupted.
     hung_after: Option<u64>,
+    /// Whether the process itself has broken the connection, so that it reads no more of it.
+    is_gone: bool,
     /// The phase in which the session was interrupted, if the process can go on from there in another role.
     left_claim_in: Option<Phase>,
     /// Whether the session was interrupted before its start was over.
@@ -191,6 +193,7 @@ impl SessionLife {
             paused_at: None,
             is_ending: false,
             hung_after: None,
+            is_gone: false,
             left_claim_in: None,
             left_unstarted: false,
         }
@@ -311,6 +314,10 @@ impl SessionLife {
         self.hung_after
     }
 
+    pub(super) const fn is_gone(&self) -> bool {
+        self.is_gone
+    }
+
     pub(super) const fn left_claim_in(&self) -> Option<Phase> {
         self.left_claim_in
     }
@@ -330,6 +337,7 @@ impl SessionLife {
             };
         }
         self.hung_after = facts.hangs_after;
+        self.is_gone = interruption == Interruption::Disconnected(BotDisconnect::Gone);
         self.left_claim_in = facts.can_go_on.then_some(self.phase);
         self.left_unstarted = !self.has_started();
         match interruption {
