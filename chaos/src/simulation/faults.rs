@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use apolo::{
+    api::ChangeRequest,
     control::AdminRequest,
     lease::Timing,
     model::Format,
-    state::{Command, Drain, State},
+    state::{Command, Drain, State, copies::HomeWait},
     transport::limits::IDLE,
 };
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
@@ -178,6 +179,8 @@ pub(crate) struct Faults {
     lasting: Vec<(Effect, Duration)>,
     next_at: Duration,
     repeat_at: Duration,
+    /// Whether the owner runs `apolo start --on` when the bot waits for that.
+    pub(crate) chooses_homes: bool,
     has_changed_members: bool,
     /// When the next node of a rolling upgrade may restart.
     upgrade_at: Duration,
@@ -194,6 +197,7 @@ impl Faults {
             lasting,
             next_at: zero,
             repeat_at: zero,
+            chooses_homes: true,
             has_changed_members: false,
             upgrade_at: millis(0, 30_000),
             transfers_until: zero,
@@ -228,6 +232,9 @@ impl Faults {
         if now() >= self.repeat_at {
             self.repeat_at = now() + REPEAT_EVERY;
             self.repeat_requests(cluster, state);
+            if self.chooses_homes {
+                self.choose_homes(cluster, state);
+            }
         }
     }
 
@@ -235,9 +242,7 @@ impl Faults {
     pub(crate) fn heal(&mut self, cluster: &mut Cluster) -> Option<usize> {
         self.world.discord.lock().end_silence();
         let Plan { nodes, misses_no_broadcast, .. } = self.world.plan;
-        let may_wait = self.world.plan.habits.holds_file
-            || self.world.plan.flags.contains("--bot-moves never");
-        let needs_all = misses_no_broadcast || may_wait;
+        let needs_all = misses_no_broadcast || !self.world.plan.lets_bot_move();
         let may_stay = nodes > 1 && !needs_all && !self.has_changed_members && rand::random();
         let broken = self.lasting.iter().find_map(|(effect, _)| match *effect {
             Effect::Down(it) if cluster.machines[it].process.is_none() => Some((it, vec![*effect])),
@@ -425,6 +430,20 @@ impl Faults {
                 machine.spawn(async move {
                     let _ = own.probe.raft.propose(Command::DrainNode { node, wanted }).await;
                 });
+            }
+        }
+    }
+
+    /// Follows the advice of the status, for each copy that has no home.
+    fn choose_homes(&self, cluster: &Cluster, state: &State) {
+        let is_host = |machine: &&Machine| {
+            self.world.node(machine.number).is_some_and(|node| state.is_host(node.probe.raft.id()))
+        };
+        let Some(machine) = cluster.machines.iter().find(is_host) else { return };
+        for (bot_shard, wait) in state.home_waits() {
+            if matches!(wait, HomeWait::Choice | HomeWait::Cleared) {
+                let bot_shard = bot_shard.map(|own| own.index);
+                machine.change(ChangeRequest::StartOn { node: machine.name(), bot_shard });
             }
         }
     }

@@ -18,7 +18,7 @@ use apolo::{
     model::Format,
     node::{self, host::Host},
     store::{Backend, OpenError, OpenStore, StoreOptions},
-    supervisor::{BotRules, CopyPlacement, CopyRunner, Supervisor, SupervisorError},
+    supervisor::{BotRules, CopyRunner, Supervisor, SupervisorError},
     transport::{Credentials, SimulatedNetwork, TransportOptions},
 };
 use futures_util::FutureExt as _;
@@ -281,7 +281,7 @@ impl Machine {
 
     fn config(&self) -> Config {
         let (plan, any_port) = (&self.world.plan, SocketAddr::from(([127, 0, 0, 1], 0)));
-        let flags = plan.flags.split("--").filter_map(|it| it.trim().split_once(' '));
+        let flags = plan.settings().into_iter();
         let flags =
             flags.chain(self.world.code.lock()[self.number].release.map(|it| ("bot-release", it)));
         let flags = flags.map(|(name, value)| (name, value.to_owned())).collect();
@@ -296,7 +296,7 @@ impl Machine {
         (config.http_addr, config.gateway_addr) = (any_port, Some(any_port));
         (config.bot_addr, config.discord_addr) = (None, None);
         config.discord_api = API.parse().expect("it is a URL");
-        config.repeats = !self.world.events.lock().forbids_repeats;
+        config.runs_bot = matches!(plan.bot, BotKind::Supervised(_));
         config.format_max = self.format_max;
         config.token = Token::parse(TOKEN);
         config.total_shards = ShardTotal::new(plan.shards).ok();

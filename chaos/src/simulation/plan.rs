@@ -2,7 +2,7 @@
 //!
 //! Each seed uses only some faults and some pause points, because a rare bug needs the same few of them many times.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use apolo::{
     ShardTotal,
@@ -55,8 +55,14 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 27] = [
     ("unpassed-checkpoint", PlantedFault::UnpassedCheckpoint),
     ("displacing-client", PlantedFault::DisplacingClient),
     ("overlapping-holders", PlantedFault::OverlappingHolders),
-    ("forgotten-data", PlantedFault::ForgottenData),
+    ("forgotten-home", PlantedFault::ForgottenHome),
 ];
+
+/// The flags of a bot that may overlap, move and get an event twice. A later flag overrides one of them.
+pub(crate) const ALLOWS_ALL: &str = "--deploy start-first --bot-moves always --repeats on";
+
+/// The part of the runs with the bot's command that have no setting.
+const NO_SETTING_SHARE: f64 = 0.3;
 
 /// The part of the runs that have one lasting trouble instead of faults.
 const TROUBLE_SHARE: f64 = 0.25;
@@ -161,7 +167,7 @@ impl Plan {
             identify_buckets: 16,
             bot,
             habits: Habits::default(),
-            flags: String::new(),
+            flags: ALLOWS_ALL.to_owned(),
             guilds_per_shard: 2,
             events_per_second: 5.0,
             loads: Vec::new(),
@@ -246,7 +252,19 @@ impl Plan {
         if random.random_bool(SMALL_BUFFER_SHARE) {
             (plan.buffers.size_max, plan.buffers.when_full) = (Some(120), WhenFull::AsksAndEnds);
         }
+        if matches!(bot, BotKind::Supervised(_)) && random.random_bool(NO_SETTING_SHARE) {
+            plan.flags.clear();
+        }
         plan
+    }
+
+    /// Each flag's name and value.
+    pub(crate) fn settings(&self) -> BTreeMap<&str, &str> {
+        self.flags.split("--").filter_map(|flag| flag.trim().split_once(' ')).collect()
+    }
+
+    pub(crate) fn lets_bot_move(&self) -> bool {
+        self.settings().get("bot-moves") == Some(&"always")
     }
 
     /// The limits are those of the default settings, and long steps would add to each round trip.
@@ -286,7 +304,7 @@ impl Plan {
         }
         if matches!(self.bot, BotKind::Supervised(_)) {
             let flags = ["--deploy stop-first", "--repeats off", "--bot-moves never"];
-            self.flags = some_of(random, &flags, 0.25).join(" ");
+            self.flags = format!("{ALLOWS_ALL} {}", some_of(random, &flags, 0.25).join(" "));
             self.habits.start = Duration::from_secs(one_of(random, &[0, 0, 2, 6]));
             self.habits.cleanup = Duration::from_secs(one_of(random, &[0, 0, 1, 9]));
             self.habits.has_manager = random.random();

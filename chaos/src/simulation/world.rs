@@ -119,7 +119,7 @@ impl World {
             messages: Shared::default(),
             plan,
         }));
-        world.events.lock().forbids_repeats = world.plan.flags.contains("--repeats off");
+        world.events.lock().forbids_repeats = world.plan.settings().get("repeats") != Some(&"on");
         let hooks = Box::leak(Box::new(Hooks(world)));
         apolo::hooks::install(hooks);
         hooks.0

@@ -69,7 +69,7 @@ fn a_bot_that_leaves_its_data_is_found_when_that_is_planted() {
     let scenario = "stays_through_a_restart_of_each_node";
 
     let (status, said) =
-        simulate(&["--seed", "0", "--scenario", scenario, "--plant", "forgotten-data"]);
+        simulate(&["--seed", "0", "--scenario", scenario, "--plant", "forgotten-home"]);
 
     assert!(status == Some(1) && said.contains("never starts elsewhere\" is broken"), "{said}");
 }

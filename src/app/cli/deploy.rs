@@ -143,9 +143,7 @@ pub(super) async fn follow(
             if shown.is_some()
                 || matches!(progress, DeployProgress::Done | DeployProgress::Failed(_))
             {
-                for update in
-                    new_notes(&copies.deploy_notes, &copies.deploy_warnings, &mut shown_notes)
-                {
+                for update in new_notes(&copies.deploy_notes, &mut shown_notes) {
                     show(update).await?;
                 }
             }
@@ -217,21 +215,12 @@ async fn conclude(
     Err(failed(why, copies))
 }
 
-/// The nodes' notes and warnings about a deploy that are not in `shown` yet.
-pub(super) fn new_notes(
-    notes: &[String],
-    warnings: &[String],
-    shown: &mut BTreeSet<String>,
-) -> Vec<DeployUpdate> {
+/// The nodes' notes about a deploy that are not in `shown` yet.
+pub(super) fn new_notes(notes: &[String], shown: &mut BTreeSet<String>) -> Vec<DeployUpdate> {
     let mut updates = Vec::new();
     for note in notes {
         if shown.insert(note.clone()) {
             updates.push(DeployUpdate::Line(escaped(note).to_string()));
-        }
-    }
-    for warning in warnings {
-        if shown.insert(warning.clone()) {
-            updates.push(DeployUpdate::Warning(warning.clone()));
         }
     }
     updates

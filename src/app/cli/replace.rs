@@ -80,7 +80,7 @@ pub(super) async fn follow(
         if now.number > begun.number {
             return Err(CommandFailure::failed(SUPERSEDED));
         }
-        for update in new_notes(&now.notes, &now.warnings, &mut shown_notes) {
+        for update in new_notes(&now.notes, &mut shown_notes) {
             show(update).await?;
         }
         if let Some(why) = &now.failure {

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
 use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
 use apolo_ports::api::{CopiesView, CopyRow, CopyStatus};
 
 #[derive(clap::Args, Debug)]
@@ -25,17 +26,21 @@ pub(super) struct Arguments {
 #[command(after_help = "\
 Ask any node. The command returns when every copy of the bot is ready.
 
-A bot with data in files stays on its machine, and apolo copies no file. To move
-it, stop it, copy its data, and name the new node with --on. If its machine is
-lost, --on needs no stop.
+Without --bot-moves always, the bot stays on one node, its home. --on chooses
+that node, as in a new cluster where several have the bot's command. To move the
+bot, stop it, copy its data, and name the new node; apolo copies no file. If its
+machine is lost, --on needs no stop.
 
 Examples:
   apolo stop && npm run migrate && apolo start
   apolo stop && scp coins.json node-2:/srv/bot/ && apolo start --on node-2")]
 pub(super) struct StartArguments {
-    /// Start the bot on this node, with the files that it finds there
+    /// Make this node the bot's home, and start it with the files that it finds there
     #[arg(long, value_name = "NODE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     on: Option<String>,
+    /// With several --bot-shards: the one that --on is about, from 0
+    #[arg(long, value_name = "N", requires = "on")]
+    bot_shard: Option<u32>,
     #[command(flatten)]
     flags: ClientFlags,
 }
@@ -43,16 +48,16 @@ pub(super) struct StartArguments {
 /// How often to ask for the progress.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// A process has 3 s for its events, and is killed 10 s after its signal.
-const STOPS_WITHIN: Duration = Duration::from_secs(30);
+/// How long a stop may take, besides the node's `--stop-delay` and `--stop-timeout`.
+const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
 /// As long as a deploy's new process may take.
 const STARTS_WITHIN: Duration = Duration::from_mins(15);
 
-/// How long a command waits for the machine with the bot's data. A restart of its node takes less.
+/// How long a command waits for the bot's home. A restart of its node takes less.
 const RETURNS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Ends a command that waits for a bot whose machine stays away.
+/// Ends a command that waits for a bot whose home stays away, or that has none.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedMachine {
     since: Option<Instant>,
@@ -60,6 +65,9 @@ pub(super) struct AwaitedMachine {
 
 impl AwaitedMachine {
     pub(super) fn check(&mut self, copies: &CopiesView) -> Result<(), CommandFailure> {
+        if let Some(obstacle) = &copies.start_obstacle {
+            return Err(CommandFailure::failed(escaped(obstacle).to_string()));
+        }
         let Some(node) = &copies.awaited_node else {
             self.since = None;
             return Ok(());
@@ -67,8 +75,8 @@ impl AwaitedMachine {
         if self.since.get_or_insert_with(Instant::now).elapsed() < RETURNS_WITHIN {
             return Ok(());
         }
-        Err(CommandFailure::failed(format!("the bot waits for {node}, because its data is there")).help(
-            "Start that node with the bot's command; the bot then starts with the code that it finds there. `apolo start --on NODE` starts it on another node, without that data.",
+        Err(CommandFailure::failed(format!("the bot waits for its home, {node}")).help(
+            "Start that node with the bot's command; the bot then starts with the code that it finds there. `apolo start --on NODE` starts it on another node, without its data.",
         ))
     }
 }
@@ -88,9 +96,15 @@ pub(super) async fn stop(arguments: Arguments) -> Result<(), CommandFailure> {
 }
 
 pub(super) async fn start(arguments: StartArguments) -> Result<(), CommandFailure> {
+    let index = arguments.bot_shard.map(|index| index.to_string());
     let mut path = vec!["start"];
     path.extend(arguments.on.as_deref());
-    let copies = until_started(&request(arguments.flags, &path).await?).await?;
+    path.extend(index.as_deref());
+    let client = request(arguments.flags, &path).await?;
+    let copies = until_copy_started(&client, arguments.bot_shard).await?;
+    if copies.ready == 0 {
+        return say("started: `apolo status` shows when it is ready");
+    }
     say(format_args!("started: {} of {} ready", copies.ready, copies.wanted))
 }
 
@@ -102,13 +116,15 @@ async fn request(flags: ClientFlags, path: &[&str]) -> Result<ApiClient, Command
 
 pub(super) async fn until_stopped(client: &ApiClient) -> Result<CopiesView, CommandFailure> {
     let help = "The stop stays in effect, and that node follows when it is back. Make sure that its machine is off, or run `apolo start`.";
-    let late = Instant::now() + STOPS_WITHIN;
+    let began = Instant::now();
     loop {
         let copies = client.view().await?.gateway.unwrap_or_default().copies.unwrap_or_default();
         if !copies.stopped {
             return Err(CommandFailure::failed("another command has undone the stop"));
         }
-        let progress = has_stopped(&copies, Instant::now() >= late);
+        let allowed_ms = copies.stop_delay_ms.into_iter().chain(copies.stop_timeout_ms).sum();
+        let is_late = began.elapsed() >= STOPS_WITHIN + Duration::from_millis(allowed_ms);
+        let progress = has_stopped(&copies, is_late);
         if progress.map_err(|why| CommandFailure::failed(why).help(help))? {
             return Ok(copies);
         }
@@ -117,6 +133,14 @@ pub(super) async fn until_stopped(client: &ApiClient) -> Result<CopiesView, Comm
 }
 
 pub(super) async fn until_started(client: &ApiClient) -> Result<CopiesView, CommandFailure> {
+    until_copy_started(client, None).await
+}
+
+/// Waits for the copy of this bot shard, or else for all. The others may have lost their homes too.
+async fn until_copy_started(
+    client: &ApiClient,
+    bot_shard: Option<u32>,
+) -> Result<CopiesView, CommandFailure> {
     let help = "apolo keeps trying. `apolo status` shows how far it has come.";
     let late = Instant::now() + STARTS_WITHIN;
     let mut absence = AwaitedMachine::default();
@@ -126,8 +150,10 @@ pub(super) async fn until_started(client: &ApiClient) -> Result<CopiesView, Comm
         if copies.stopped {
             return Err(CommandFailure::failed("another command has undone the start"));
         }
-        absence.check(&copies)?;
-        let progress = has_started(&copies, Instant::now() >= late);
+        if bot_shard.is_none() {
+            absence.check(&copies)?;
+        }
+        let progress = has_started(&copies, bot_shard, Instant::now() >= late);
         let is_done = progress.map_err(|why| CommandFailure::failed(why).help(help))?;
         // A bot on the WebSocket API never counts as ready.
         if is_done || gateway.total.is_none() {
@@ -146,11 +172,15 @@ fn has_stopped(copies: &CopiesView, is_late: bool) -> Progress {
     Err(format!("{} may still run, because its node can't be reached", names.join(", ")))
 }
 
-fn has_started(copies: &CopiesView, is_late: bool) -> Progress {
-    match copies.rows.iter().find_map(CopyRow::crash) {
+fn has_started(copies: &CopiesView, bot_shard: Option<u32>, is_late: bool) -> Progress {
+    let is_meant =
+        |row: &&CopyRow| bot_shard.is_none_or(|index| row.bot_shard.unwrap_or(0) == index);
+    let rows = || copies.rows.iter().filter(is_meant);
+    match rows().find_map(CopyRow::crash) {
         Some(crash) => Err(crash),
         None if copies.hosts.is_empty() => Err("no node has the bot's command".to_owned()),
         None if is_late => Err("the bot is not ready in time".to_owned()),
+        None if bot_shard.is_some() => Ok(rows().any(|row| row.status == CopyStatus::Ready)),
         None => Ok(copies.ready == copies.wanted),
     }
 }

@@ -17,7 +17,7 @@ use apolo_consensus::lease::OwnLease;
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::copies::{
     BotCopy, ControlCommand, Copies, CopyCommand, CopyId, CopyStep, DataCommand, DeployNote,
-    HostCode, HostData, HostFindings, HostOffer,
+    HostCode, HostFindings, HostOffer,
 };
 use apolo_consensus::state::{Command, State};
 
@@ -57,41 +57,63 @@ impl CopyHost {
         bot_shards: Option<ShardTotal>,
         stops_first: bool,
         code: HostCode,
+        findings: HostFindings,
     ) {
         let _ = self.raft.cluster_states().wait_for(|it| it.format() >= Format::COPIES).await;
-        // A host without a release counts as passed.
+        // A host without a release counts as passed, and one without findings lets the bot move.
         self.commit_code(code).await;
+        if let Some(describe) = self.next_description(&self.state(), &findings) {
+            self.commit(describe).await;
+        }
         let offer = HostOffer { boot: self.boot, bot_shards, stops_first };
         self.commit(CopyCommand::Offer(self.raft.id(), offer)).await;
     }
 
-    /// Logs each new risk in the findings, and keeps them in the state as soon as its format has them.
-    pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> ! {
-        let (me, mut states, mut logged) = (self.raft.id(), self.raft.cluster_states(), Vec::new());
+    /// Makes this node the home of a bot that runs here whatever the leader plans, as under `apolo run`.
+    pub(crate) async fn stay_home(&self) -> ! {
+        let is_homeless = |state: &State| {
+            state.format() >= Format::HOMES && self.is_alone() && !state.home_waits().is_empty()
+        };
         loop {
-            let (own, state) = (findings.borrow_and_update().clone(), states.borrow().clone());
-            let name = state.nodes().get(&me).map_or("this machine", |it| it.name.as_str());
-            let mut risks = admin::findings::risks(&own, name, admin::findings::FileNames::Shown);
-            if own.keeps_copies && (Format::COPIES..Format::HOST_FINDINGS).contains(&state.format())
-            {
-                risks.push("--bot-moves never has no effect until the cluster has data format 11; `apolo status` says what is missing".to_owned());
+            self.until(is_homeless).await;
+            self.commit(CopyCommand::Home(self.state().choice_of(self.id(), None))).await;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Keeps the findings in the state, as soon as its format has them, and logs what the owner must know.
+    pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> ! {
+        let mut logged = Vec::new();
+        loop {
+            let own = findings.borrow_and_update().clone();
+            let warnings = own_warnings(&self.state(), &own);
+            for warning in warnings.iter().filter(|warning| !logged.contains(*warning)) {
+                warn!("{}", escaped(warning));
             }
-            for risk in risks.iter().filter(|it| !logged.contains(*it)) {
-                warn!("{}", escaped(risk));
+            logged = warnings;
+            if let Some(describe) = self.next_description(&self.state(), &own) {
+                self.commit(describe).await;
+                sleep(LOOK_EVERY).await;
             }
-            logged = risks;
             // Comparing with the state also corrects earlier findings that were committed late.
-            let differs = |it: &Arc<State>| {
-                it.format() >= Format::HOST_FINDINGS && it.findings_of(me) != Some(&own)
+            let has_news = |state: &State| {
+                self.next_description(state, &own).is_some() || own_warnings(state, &own) != logged
             };
             tokio::select! {
-                true = async { states.wait_for(differs).await.is_ok() } => {
-                    self.commit(CopyCommand::Describe(me, self.boot, own.clone())).await;
-                    sleep(LOOK_EVERY).await;
-                }
+                () = self.until(has_news) => {}
                 _ = findings.changed() => {}
             }
         }
+    }
+
+    /// The command with what the state has yet to learn about this host.
+    fn next_description(&self, state: &State, own: &HostFindings) -> Option<CopyCommand> {
+        let me = self.id();
+        if state.format() >= Format::HOST_FINDINGS && state.findings_of(me) != Some(own) {
+            return Some(CopyCommand::Describe(me, self.boot, own.clone()));
+        }
+        let data = state.data_to_report(me)?;
+        Some(CopyCommand::Data(DataCommand::List(me, self.boot, data)))
     }
 
     /// Keeps the code in the state, as soon as its format has that.
@@ -122,34 +144,6 @@ impl CopyHost {
 
     fn lacks(&self, state: &State, code: &HostCode) -> bool {
         state.format() >= Format::BOT_CONTROL && state.code_of(self.raft.id()) != Some(code)
-    }
-
-    /// Keeps the list of data files in the state, as soon as its format has that.
-    pub(crate) async fn describe_data(&self, mut data: watch::Receiver<HostData>) -> ! {
-        loop {
-            let own = data.borrow_and_update().clone();
-            tokio::select! {
-                () = self.until(|state| self.lacks_data(state, &own)) => {
-                    self.commit_data(own.clone()).await;
-                    sleep(LOOK_EVERY).await;
-                }
-                _ = data.changed() => {}
-            }
-        }
-    }
-
-    /// Commits the list at once, if the format allows it.
-    pub(crate) async fn commit_data(&self, data: HostData) {
-        if self.lacks_data(&self.state(), &data) {
-            self.commit(CopyCommand::Data(DataCommand::List(self.raft.id(), self.boot, data)))
-                .await;
-        }
-    }
-
-    fn lacks_data(&self, state: &State, data: &HostData) -> bool {
-        state.format() >= Format::BOT_DATA
-            && state.handover() == data.handover
-            && state.data_of(self.raft.id()) != Some(data)
     }
 
     /// Passes a note on to the caller of a deploy. In an older format, only the log has it.
@@ -307,6 +301,18 @@ impl CopyHost {
     }
 }
 
+/// The warnings of the status that a host also writes to its log.
+fn own_warnings(state: &State, own: &HostFindings) -> Vec<String> {
+    let mut warnings = Vec::from_iter(admin::homes::obstacle(state));
+    if own.has_launcher {
+        warnings.push(admin::findings::LAUNCHER.to_owned());
+    }
+    if own.keeps_copies && (Format::COPIES..Format::HOST_FINDINGS).contains(&state.format()) {
+        warnings.push("the bot may move until the cluster has data format 11; `apolo status` says what is missing".to_owned());
+    }
+    warnings
+}
+
 /// Waits until the copies of this node, which is drained or stops, have moved and ended.
 pub(super) async fn moved_away(raft: &RaftHandle) {
     let mut states = raft.cluster_states();
@@ -326,13 +332,13 @@ fn has_only_stopping_copies(raft: &RaftHandle) -> bool {
     copies.placed.values().all(|copy| copy.node != raft.id() || copy.is_stopping)
 }
 
-/// Ends the copies that could have moved, or have stayed with their data. After its removal, this node could not tell the shards' owners
+/// Ends the copies that could have moved, or have their home here. After its removal, this node could not tell the shards' owners
 /// which events they have handled.
 pub(super) async fn end_remaining(raft: &RaftHandle, deploys: &OwnDeploys) {
     let latest = || raft.cluster_states().borrow().clone();
     let (first, me) = (latest(), raft.id());
-    let must_move = can_move(&first, me) || first.stays_with_data(me) && has_other_host(&first, me);
-    let own = first.copies().placed.iter().filter(|(_, copy)| copy.node == me && must_move);
+    let must_end = can_move(&first, me) || first.is_home(me);
+    let own = first.copies().placed.iter().filter(|(_, copy)| copy.node == me && must_end);
     let mut own: Vec<CopyId> = own.map(|(id, _)| *id).collect();
     deploys.make_way(own.clone());
     let ended = async {
@@ -359,7 +365,7 @@ fn can_move(state: &State, me: NodeId) -> bool {
 }
 
 /// Whether another node could run the bot now.
-pub(super) fn has_other_host(state: &State, me: NodeId) -> bool {
+fn has_other_host(state: &State, me: NodeId) -> bool {
     state.staying_hosts().any(|(id, node)| id != me && node.takes_shards())
 }
 

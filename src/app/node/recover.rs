@@ -57,7 +57,7 @@ pub async fn recover(data_dir: &Path, go: bool) -> Result<RecoveryReport, Recove
     recover_with_warning(data_dir, go).await.map(|(report, _)| report)
 }
 
-/// The same, with a warning if the bot's data is on a node that the recovery forgets.
+/// The same, with a warning if the bot's home is a node that the recovery forgets.
 pub(crate) async fn recover_with_warning(
     data_dir: &Path,
     go: bool,
@@ -75,7 +75,7 @@ pub(crate) async fn recover_with_warning(
     if go {
         recovery.carry_out(store.as_ref()).await?;
     }
-    Ok((report(&recovery), super::admin::data::after_recovery(&recovery.state, recovery.node)))
+    Ok((report(&recovery), super::admin::homes::after_recovery(&recovery.state, recovery.node)))
 }
 
 fn report(recovery: &Recovery) -> RecoveryReport {

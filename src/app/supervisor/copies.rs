@@ -20,7 +20,7 @@ use apolo_base::config::DeployOrder;
 use apolo_base::log::{info, warn};
 use apolo_base::model::ShardTotal;
 use apolo_consensus::state::copies::{
-    BotCopy, Copies, CopyCommand, CopyId, CopyReport, HostCode, StartReason,
+    BotCopy, Copies, CopyCommand, CopyId, CopyReport, HostCode, HostFindings, StartReason,
 };
 
 /// How often to warn while the cluster does not accept this node as a host.
@@ -144,10 +144,13 @@ impl CopyRunner {
         if !self.host.is_alone() {
             pending::<!>().await;
         }
-        self.host.offer(None, self.stops_first(), self.code()).await;
+        self.host.offer(None, self.stops_first(), self.code(), self.findings()).await;
         let mut id = CopyId(0);
         loop {
-            (id, _) = self.host.next_copy(id).await;
+            (id, _) = tokio::select! {
+                next = self.host.next_copy(id) => next,
+                never = self.host.stay_home() => never,
+            };
             tokio::select! {
                 _ = self.dismissed(id) => self.host.commit(CopyCommand::Ended(id)).await,
                 never = self.report(id, bot) => never,
@@ -175,15 +178,18 @@ impl CopyRunner {
         self.supervisor.code.borrow().clone()
     }
 
+    fn findings(&self) -> HostFindings {
+        self.supervisor.findings.borrow().clone()
+    }
+
     fn stops_first(&self) -> bool {
         self.supervisor.rules.order == DeployOrder::StopFirst
     }
 
     async fn offer(&self, bot_shards: Option<ShardTotal>) {
-        while timeout(WARN_EVERY, self.host.offer(bot_shards, self.stops_first(), self.code()))
-            .await
-            .is_err()
-        {
+        let offer =
+            || self.host.offer(bot_shards, self.stops_first(), self.code(), self.findings());
+        while timeout(WARN_EVERY, offer()).await.is_err() {
             warn!(
                 "this node can't run the bot until the cluster has a quorum and data format 10; `apolo status` says what is missing"
             );

@@ -57,6 +57,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
 use apolo_base::config::{Config, DeployOrder};
+use apolo_base::hooks::{PlantedFault, is_planted};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
 use apolo_consensus::state::copies::{HostCode, HostFindings};
@@ -177,7 +178,8 @@ impl Supervisor {
     #[must_use]
     pub fn at(self, node: &Node, rules: BotRules) -> Self {
         let node = node.own_bot_link();
-        self.findings.send_modify(|it| it.keeps_copies = !rules.moves);
+        let keeps_copies = !rules.moves && !is_planted(PlantedFault::ForgottenHome);
+        self.findings.send_modify(|findings| findings.keeps_copies = keeps_copies);
         self.code.send_modify(|it| it.release.clone_from(&rules.release));
         // A simulated bot has no command, and leaves no notes on the disk.
         let (precedents, good_starts) = match self.launcher.command() {

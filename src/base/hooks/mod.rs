@@ -92,8 +92,8 @@ pub enum PlantedFault {
     DisplacingClient,
     /// A deploy runs two processes, although the order is stop-first.
     OverlappingHolders,
-    /// A node does not tell the cluster that the bot has to stay with its data.
-    ForgottenData,
+    /// A node does not tell the cluster that the bot has to stay on its machine.
+    ForgottenHome,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.

@@ -135,14 +135,15 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
     /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding,
     /// the losses that have begun, the copies of the bot, the fields of its IDENTIFY, its mailboxes, the hosts'
-    /// findings, their releases, the bot's stop, and its data files.
-    const END: [u8; 51] = {
-        let mut end = [0; 51];
+    /// findings, their releases, the bot's stop, its data files, and its homes.
+    const END: [u8; 54] = {
+        let mut end = [0; 54];
         end[11] = Format::MIN.0;
         end
     };
     let has = match version {
-        13 | 14 => END.len(),
+        14 => END.len(),
+        13 => 51,
         12 => 48,
         11 => 43,
         10 => 42,

@@ -387,6 +387,7 @@ impl Command {
             Self::Resharding(ReshardCommand::Narrow { .. }) => Format::NARROWED_INTENTS,
             Self::Resharding(_) => Format::RESHARDING,
             Self::BeginLoss(_) => Format::VOTER_LEASES,
+            Self::Copies(CopyCommand::Home(_)) => Format::HOMES,
             Self::Copies(CopyCommand::Data(_)) => Format::BOT_DATA,
             Self::Copies(CopyCommand::Control(_)) => Format::BOT_CONTROL,
             Self::Copies(_) => Format::COPIES,

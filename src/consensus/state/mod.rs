@@ -122,6 +122,8 @@ pub struct State {
     bot_stop: CopyOnWrite<copies::BotStop>,
     /// Not part of version 12.
     bot_data: CopyOnWrite<copies::BotData>,
+    /// Not part of version 13.
+    homes: CopyOnWrite<copies::Homes>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -264,6 +266,7 @@ impl State {
             releases: self.releases.clone(),
             bot_stop: self.bot_stop.clone(),
             bot_data: self.bot_data.clone(),
+            homes: self.homes.clone(),
         }
     }
 
@@ -416,7 +419,11 @@ impl State {
     /// The format is never lowered, because entries in the higher format stay in the log.
     fn raise_format(&mut self, format: Format) -> Outcome {
         assert!(format <= Format::MAX, "format {format} is not read here, and was not decoded");
+        let lacked_homes = self.format < Format::HOMES;
         self.format = self.format.max(format);
+        if lacked_homes && self.format >= Format::HOMES {
+            self.begin_homes();
+        }
         Outcome::Applied
     }
 

@@ -64,6 +64,12 @@ impl NodeRecord {
         matches!((self.presence, self.drain), (NodePresence::Present, Drain::No | Drain::Wanted))
     }
 
+    /// Whether an operator wants the node drained, which outlasts a restart.
+    #[must_use]
+    pub const fn stays_drained(&self) -> bool {
+        matches!(self.drain, Drain::Wanted | Drain::Stopping { wanted: true })
+    }
+
     /// The record after a restart of the node.
     pub(super) fn restarted(&self, name: String, boot: BootEpoch) -> Self {
         let drain = match self.drain {
@@ -82,7 +88,6 @@ impl NodeRecord {
     }
 
     pub(super) const fn stop(&mut self) {
-        let wanted = matches!(self.drain, Drain::Wanted | Drain::Stopping { wanted: true });
-        self.drain = Drain::Stopping { wanted };
+        self.drain = Drain::Stopping { wanted: self.stays_drained() };
     }
 }

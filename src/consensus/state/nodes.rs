@@ -91,6 +91,7 @@ impl State {
             shard.owner_started();
         }
         self.lose_connections(id);
+        self.settle_homes();
         Outcome::Applied
     }
 
@@ -189,6 +190,7 @@ impl State {
             return Outcome::Refused(CommandRefusal::StillOwns { shards });
         }
         self.losses_before = self.losses_before.max(node.losses + 1);
+        self.remove_home(id);
         self.nodes.remove(&id);
         self.note_gone(id);
         self.forget_hand_offs_to(id);
@@ -211,6 +213,7 @@ impl State {
         }
         let others: Vec<_> = self.nodes.keys().copied().filter(|id| *id != survivor).collect();
         for id in others.iter().chain(gone).filter(|id| **id != survivor) {
+            self.forget_home(*id);
             if let Some(node) = self.nodes.remove(id) {
                 self.losses_before = self.losses_before.max(node.losses + 1);
             }

@@ -56,7 +56,7 @@ mod tests {
         let mut gateway = sample_gateway(1);
         let rows = vec![CopyRow { status, ..CopyRow::default() }];
         gateway.copies = Some(CopiesView { rows, ..CopiesView::default() });
-        let troubles = vec![Diagnosis::NoBot { waits_for_host: false, starts_bot: true }.trouble()];
+        let troubles = vec![Diagnosis::NoBot { starts_bot: true }.trouble()];
         StatusView { troubles, gateway: Some(gateway), unserved_ms: Some(1_000), ..sample_view(1) }
     }
 

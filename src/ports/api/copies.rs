@@ -29,20 +29,20 @@ pub struct CopiesView {
     pub deploy_failure: Option<String>,
     /// How often the bot has been stopped or started again.
     pub switches: u32,
-    /// Warnings about the bot itself, such as a data file that it changes, or code that differs between machines.
+    /// Warnings about the bot itself, such as a home for which it waits, or code that differs between machines.
     pub warnings: Vec<String>,
-    /// Where the bot stays with its data, and because of which files. This needs no action.
+    /// The note that says where a bot with a home stays. This needs no action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stay: Option<String>,
-    /// The name of the node that has the bot's data, while the bot waits for it.
+    /// The name of the bot's home, while the bot waits for that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_node: Option<String>,
+    /// Why a copy does not start until the owner acts, as when it has no home.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_obstacle: Option<String>,
     /// Where the last deploy has stopped the old process first, and why.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deploy_notes: Vec<String>,
-    /// The files whose changes it may have lost.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub deploy_warnings: Vec<String>,
     /// The names of the nodes that need a restart, because the token in their `.env` has changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub token_changed_on: Vec<String>,
@@ -56,6 +56,8 @@ pub struct CopiesView {
     pub hold_commands_ms: Option<u64>,
     /// This node's `--stop-delay`, in milliseconds.
     pub stop_delay_ms: Option<u64>,
+    /// This node's `--stop-timeout`, in milliseconds.
+    pub stop_timeout_ms: Option<u64>,
     /// Why a rolling update must not go on after this node, if its `--bot-release` has not passed.
     pub update_obstacle: Option<String>,
     /// The last error in the output of a bot that has crashed. Only for a caller who may read that output.
@@ -92,6 +94,8 @@ pub struct CopyRow {
     pub bot_shard: Option<u32>,
     /// The name of its node.
     pub node: String,
+    /// Whether that node is its home, which it never leaves by itself.
+    pub is_home: bool,
     /// What it does.
     pub status: CopyStatus,
     /// Whether it is `ready`, but its process has answered nothing for 3 s, as in a hang.
@@ -195,9 +199,8 @@ impl CopiesView {
             differing.map(Diagnosis::Note),
             failure.map(|why| Diagnosis::DeployFailed { why }),
         ];
-        let warnings = self.warnings.iter().chain(&self.deploy_warnings);
-        let warnings = warnings.cloned().map(Diagnosis::Note);
-        let stay = self.stay.clone().map(Diagnosis::StaysWithData);
+        let warnings = self.warnings.iter().cloned().map(Diagnosis::Note);
+        let stay = self.stay.clone().map(Diagnosis::StaysAtHome);
         found.into_iter().flatten().chain(warnings).chain(stay).map(Diagnosis::trouble).collect()
     }
 }

@@ -43,6 +43,4 @@ pub struct ReplacementView {
     pub failed_pid: Option<u32>,
     /// Why the old process was stopped first.
     pub notes: Vec<String>,
-    /// The files whose changes it may have lost.
-    pub warnings: Vec<String>,
 }

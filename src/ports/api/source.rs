@@ -180,10 +180,12 @@ pub enum ChangeRequest {
         /// How long a process may take to log in. By default, its last good start decides.
         timeout_ms: Option<u64>,
     },
-    /// Starts them on another node, which is then the bot's machine.
+    /// Starts a copy on this node, which is then its home.
     StartOn {
         /// The node's name or id.
         node: String,
+        /// Which of several copies.
+        bot_shard: Option<u32>,
     },
 }
 

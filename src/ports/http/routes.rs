@@ -86,6 +86,7 @@ pub(super) fn router(
         .route("/api/v1/remove/{node}", post(remove))
         .route("/api/v1/stop", post(stop_bot))
         .route("/api/v1/start/{node}", post(start_bot_on))
+        .route("/api/v1/start/{node}/{botShard}", post(start_copy_on))
         .route("/api/v1/leave", post(leave))
         .route("/api/v1/transfer-leader", post(transfer_leader))
         .route("/api/v1/transfer-leader/{node}", post(transfer_leader_to))
@@ -223,7 +224,11 @@ async fn stop_bot(asked: CallerContext) -> Response {
 }
 
 async fn start_bot_on(Path(node): Path<String>, asked: CallerContext) -> Response {
-    change(ChangeRequest::StartOn { node }, asked).await
+    change(ChangeRequest::StartOn { node, bot_shard: None }, asked).await
+}
+
+async fn start_copy_on(Path((node, index)): Path<(String, u32)>, asked: CallerContext) -> Response {
+    change(ChangeRequest::StartOn { node, bot_shard: Some(index) }, asked).await
 }
 
 async fn leave(asked: CallerContext) -> Response {

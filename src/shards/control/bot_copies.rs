@@ -5,12 +5,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use apolo_base::model::NodeId;
+use apolo_base::config::Config;
+use apolo_base::model::{BootEpoch, Format, NodeId};
 use apolo_base::vital::vital;
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::placement::{HostMemory, HostNews, plan_copies};
 use apolo_consensus::raft::RaftHandle;
-use apolo_consensus::state::copies::{CopyCommand, CopyStep, StartReason};
+use apolo_consensus::state::copies::{CopyCommand, CopyStep, Home, HomeCommand, StartReason};
 use apolo_consensus::state::{Command, Outcome, State};
 
 /// Operators filter by this target, and so does the short log of `apolo run`.
@@ -29,13 +30,33 @@ const STALLED_FROM: Duration = Duration::from_secs(2);
 pub fn place_bot_copies(
     raft: &RaftHandle,
     lease: &OwnLease,
-    hang_timeout: Option<Duration>,
+    config: &Config,
+    boot: BootEpoch,
     exchange: impl Fn(Option<Duration>) -> HostNews + Send + 'static,
     stop: &CancellationToken,
 ) {
-    let planning = plan(raft.clone(), lease.clone(), HostMemory::new(hang_timeout), exchange);
+    if !config.runs_bot {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(decline(raft.clone(), boot)));
+    }
+    let memory = HostMemory::new(config.hang_timeout, config.expect);
+    let planning = plan(raft.clone(), lease.clone(), memory, exchange);
     let planning = stop.clone().run_until_cancelled_owned(planning);
     tokio::spawn(vital("the task that places the bot's copies", planning));
+}
+
+/// Says that this node lacks the bot's command, once another node has it and the bot needs its first home.
+async fn decline(raft: RaftHandle, boot: BootEpoch) {
+    let is_asked = |state: &State| {
+        state.format() >= Format::HOMES
+            && state.homes().contains(&Home::New)
+            && !state.has_reported(raft.id())
+    };
+    let mut states = raft.cluster_states();
+    while states.wait_for(|state| is_asked(state)).await.is_ok() {
+        let command = CopyCommand::Home(HomeCommand::Decline(raft.id(), boot));
+        drop(raft.propose(Command::Copies(command)).await);
+        sleep(RETRY).await;
+    }
 }
 
 async fn plan(

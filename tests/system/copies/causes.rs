@@ -161,7 +161,7 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_that_has_never_logged_in_is_the_cause_of_its_waiting_shards() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
 
     machines.start(0, "apolo run -- node missing.mjs");
 
@@ -229,7 +229,7 @@ async fn an_outage_of_discord_and_a_reset_token_are_one_message_each() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_warns_if_its_old_process_is_killed() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     machines.start(0, "apolo run -- node answers.mjs");
     machines.places(0).await;
     let (old, mut deploy) = (machines.bots(0).remove(0), machines.typed(0, "apolo deploy"));
@@ -245,7 +245,7 @@ async fn a_deploy_warns_if_its_old_process_is_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_library_that_the_script_does_not_recognise_is_one_note() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let bot = "const { REST } = require('@discordjs/rest');
         const token = process.env.BOTS_OWN_TOKEN, rest = new REST().setToken(token);
         new (require('@discordjs/ws').WebSocketManager)({ token, intents: 1, rest }).connect();";

@@ -38,7 +38,7 @@ async fn a_bot_that_is_stopped_for_a_minute_answers_every_message() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_restart_always_a_bot_that_exits_with_zero_is_started_again() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
 
     machines.start(0, "apolo run --restart always -- echo done once");
 
@@ -47,7 +47,7 @@ async fn with_restart_always_a_bot_that_exits_with_zero_is_started_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_names_a_childs_lost_port_and_shows_a_syntax_error() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let script = machines.folder(0).join("start.sh");
     // Without apolo's script, the child is like one in Java.
     let child = "env -u APOLO_GATEWAY_URL node -e 'net.createServer().listen(2333, () => console.log(`child up`)).on(`error`, () => console.log(`child down`))' &";

@@ -22,7 +22,7 @@ const BOT: &str = r#"PATH=/usr/bin:/bin; cd "$APOLO_DATA_DIR"
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process() {
-    let settings = [PATIENT, "--intents=GUILDS", "--", "/bin/sh", "-c", BOT];
+    let settings = [PATIENT, "--bot-moves=always", "--intents=GUILDS", "--", "/bin/sh", "-c", BOT];
     let nodes = Nodes::launch(quiet_discord(), 3, &settings).await;
     let prints = |nth, words: &[&str]| said(&nodes.apolo(nth, words));
     let have_all =
@@ -84,7 +84,7 @@ async fn neither_an_exit_with_status_0_nor_a_start_after_a_stop_is_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_error_and_the_events_outlast_failing_starts_a_kill_and_a_stop() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let (run, folder) = ("apolo run -- node answers.mjs", machines.folder(0));
     let saved = |name| folder.join("apolo-data/history").join(name);
     let has = |name, text| fs::read_to_string(saved(name)).is_ok_and(|it| it.contains(text));

@@ -3,6 +3,7 @@
 mod causes;
 mod chores;
 mod control;
+mod homes;
 mod logs;
 mod notify;
 mod owns;
@@ -14,6 +15,7 @@ mod seeded;
 mod slips;
 mod trial;
 mod troubles;
+mod upgrade;
 
 use std::{fs, time::Duration};
 
@@ -29,7 +31,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(250);
 
 /// A new cluster with these flags, whose bot is ready.
 async fn cluster(library: Library, flags: &str) -> Option<Machines> {
-    let mut machines = Machines::new(library).await?;
+    let mut machines = Machines::allowing_all(library).await?;
     machines.form(flags).await;
     machines.keep_writing(WRITE_EVERY);
     Some(machines)
@@ -41,7 +43,7 @@ async fn cluster_with(
     habits: &[(&str, &str)],
     flags: &str,
 ) -> Option<(Machines, usize)> {
-    let mut machines = Machines::new(library).await?;
+    let mut machines = Machines::allowing_all(library).await?;
     for (habit, text) in habits {
         (0..3).for_each(|nth| fs::write(machines.folder(nth).join(habit), text).expect("a file"));
     }
@@ -54,7 +56,7 @@ async fn cluster_with(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let page = fs::read_to_string(root().join("docs/getting-started.md")).unwrap();
     let lines: Vec<_> = shell::commands(&page).iter().map(|it| it.words.join(" ")).collect();
     // The commands in between install the unit, which `deploy/bot-test` runs.
@@ -107,7 +109,7 @@ async fn copies_spread_evenly_again_after_the_fix_of_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_keeps_ending_is_shown_and_its_node_goes_on() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
 
     let mut run = machines.typed(0, "apolo run --bot-shards 2 -- sh -c");
     run.arg("echo shard $SHARD_ID $SHARDS $SHARD_COUNT");

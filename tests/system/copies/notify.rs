@@ -151,7 +151,7 @@ fn the_doctor_explains_a_refusal_and_warns_of_a_web_page_and_of_a_wrong_mention(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the message about a crash"]
 async fn one_fatal_message_is_told_with_its_error_and_guild_and_the_bot_stays_on_its_machine() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let (webhook, url) = Webhook::start("10.0.0.254");
     for folder in (0..3).map(|nth| machines.folder(nth)) {
         let text = fs::read_to_string(folder.join(".env")).unwrap();
@@ -180,7 +180,7 @@ async fn one_fatal_message_is_told_with_its_error_and_guild_and_the_bot_stays_on
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the ends of two incidents"]
 async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_message() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let (webhook, url) = Webhook::start("10.0.0.254");
     for path in (0..3).map(|nth| machines.folder(nth).join(".env")) {
         let text = fs::read_to_string(&path).unwrap();

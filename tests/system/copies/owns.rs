@@ -1,4 +1,4 @@
-//! Bots that keep files, serve a port, differ between machines, start slowly or have a launcher.
+//! Bots that serve a port, differ between machines, start slowly or have a launcher.
 
 use std::net::SocketAddr;
 
@@ -8,11 +8,9 @@ use super::*;
 
 const PORT: u16 = 8080;
 
-/// Counts the messages in a file, and serves its process id. It only logs that its port is in use. The process with the
+/// Serves its process id. It only logs that its port is in use. The process with the
 /// port answers slowly, so that it is always in the middle of a handler.
 const JS_WEBSITE: &str = r#"
-const { writeFileSync: save } = await import("node:fs");
-client.on("messageCreate", () => save("levels.json", String(Date.now())));
 const website = (await import("node:http")).createServer((_, answer) => answer.end(String(process.pid)));
 const post = client.rest.post.bind(client.rest);
 website.on("listening", () => (client.rest.post = (...request) => sleep(800).then(() => post(...request))));
@@ -30,18 +28,6 @@ class Page(http.server.BaseHTTPRequestHandler):
 threading.Thread(target=http.server.HTTPServer(('', 8080), Page).serve_forever, daemon=True).start()
 ";
 
-/// Adds a row to a database each second.
-const PY_DATABASE: &str = r"
-import sqlite3, threading, time
-def count():
-    database = sqlite3.connect('coins.db', isolation_level=None)
-    database.executescript('pragma journal_mode=wal; create table if not exists coins(n)')
-    while True:
-        database.execute('insert into coins values(1)')
-        time.sleep(1)
-threading.Thread(target=count, daemon=True).start()
-";
-
 /// Changes a file in the bot's folder.
 fn edit(machines: &Machines, nth: usize, file: &str, change: impl Fn(String) -> String) {
     let path = machines.folder(nth).join(file);
@@ -50,7 +36,7 @@ fn edit(machines: &Machines, nth: usize, file: &str, change: impl Fn(String) -> 
 
 /// A cluster whose bot also runs this code.
 async fn cluster_with(library: Library, code: &str, flags: &str) -> Option<Machines> {
-    let mut machines = Machines::new(library).await?;
+    let mut machines = Machines::allowing_all(library).await?;
     for nth in 0..3 {
         match library {
             Library::DiscordPy => edit(&machines, nth, "answers.py", |it| format!("{code}{it}")),
@@ -85,27 +71,20 @@ async fn is_ready(machines: &Machines, nth: usize, path: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_file_other_code_and_a_port_are_named_and_fail_nothing() {
-    let flags = "--web-forward 7480:8080";
+async fn other_code_is_named_and_the_website_follows_a_deploy_that_stops_first() {
+    let flags = "--web-forward 7480:8080 --deploy stop-first";
     let Some(machines) = cluster_with(Library::DiscordJs, JS_WEBSITE, flags).await else { return };
     let at = machines.places(0).await[0];
     let (edited, other) = ((at + 1) % 3, (at + 2) % 3);
 
-    let status = warns(&machines, other, &format!("changes levels.json on {}", name(at))).await;
-    for path in ["/ready", "/api/v1/status"] {
-        let url = format!("http://{}{path}", machines.nodes.addresses[other].http);
-        let without_token = reqwest::Client::builder().no_proxy().build().unwrap().get(url).send();
-        let shown = without_token.await.unwrap().text().await.unwrap();
-        assert!(shown.contains("changes a file on") && !shown.contains("levels"), "{shown}");
-    }
-    assert!(status.contains("--bot-moves") && !status.contains("code differs"), "{status}");
-    assert!(machines.nodes.log(at).contains("the bot changes levels.json"));
+    let status = machines.succeed(other, "apolo status");
+    assert!(!status.contains("code differs"), "{status}");
     edit(&machines, edited, "answers.mjs", |it| it + "// new\n");
     let deploy = machines.succeed(other, "apolo deploy");
 
     let version = format!("{} (files: ", name(edited));
     assert!(deploy.contains("code differs") && deploy.contains(&version), "{deploy}");
-    assert!(deploy.contains("stop-first") && deploy.contains("port 8080"), "{deploy}");
+    assert!(deploy.contains("stop-first"), "{deploy}");
     assert_eq!(machines.reported(at, "website: "), [""; 0]);
     new_process_has_the_website(&machines, at).await;
     for nth in 0..3 {
@@ -131,21 +110,7 @@ async fn a_data_file_other_code_and_a_port_are_named_and_fail_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn a_deploy_is_repeated_for_a_python_bot_that_crashes_without_its_port() {
-    let Some(machines) = cluster_with(Library::DiscordPy, PY_WEBSITE, "").await else { return };
-    let at = machines.places(0).await[0];
-    until("the bot is ready", async || machines.bots(at).len() == 1).await;
-
-    let deploy = machines.succeed(0, "apolo deploy");
-
-    assert!(deploy.contains("repeated as stop-first"), "{deploy}");
-    new_process_has_the_website(&machines, at).await;
-    machines.assert_nothing_lost().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_deploy_is_not_repeated_against_the_setting() {
+async fn a_taken_port_fails_a_deploy_that_starts_first_and_the_old_process_stays() {
     let flags = "--deploy start-first";
     let Some(machines) = cluster_with(Library::DiscordPy, PY_WEBSITE, flags).await else { return };
     let at = machines.places(0).await[0];
@@ -159,7 +124,7 @@ async fn a_deploy_is_not_repeated_against_the_setting() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn a_deploy_is_not_repeated_for_a_port_of_another_program() {
+async fn a_port_of_another_program_fails_a_deploy_and_the_old_process_stays() {
     let Some(machines) = cluster_with(Library::DiscordJs, JS_WEBSITE, "").await else { return };
     let at = machines.places(0).await[0];
     until("the bot is ready", async || machines.bots(at).len() == 1).await;
@@ -176,52 +141,6 @@ async fn a_deploy_is_not_repeated_for_a_port_of_another_program() {
 
     assert!(machines.nodes.log(at).contains("EADDRINUSE"));
     assert_eq!((deploy.status.code(), machines.bots(at)), (Some(1), old), "{}", said(&deploy));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_database_keeps_the_bot_until_it_may_always_move() {
-    let Some(mut machines) = cluster_with(Library::DiscordPy, PY_DATABASE, "").await else {
-        return;
-    };
-    let at = machines.places(0).await[0];
-    let stay = format!("the bot stays on {} because of coins.db", name(at));
-    until(&stay, async || said(&machines.run((at + 1) % 3, "apolo status")).contains(&stay)).await;
-    machines.nodes.set("APOLO_BOT_MOVES", "always");
-
-    machines.suffer(&[(0, Trouble::Restart(at))]).await;
-    machines.are_whole().await;
-    for nth in (0..3).filter(|nth| *nth != at) {
-        machines.succeed(at, &format!("apolo drain {}", name(nth)));
-    }
-    until("the bot is back", async || machines.places(at).await == [at]).await;
-    edit(&machines, at, "new.py", |_| "pass".to_owned());
-
-    // The scan that finds the new code has seen the database change too.
-    let status = warns(&machines, at, "code differs").await;
-    assert!(!status.contains(&format!("coins.db on {}", name(at))), "{status}");
-    assert!(!status.contains("the bot stays"), "{status}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_bot_that_never_moves_waits_for_its_machine_until_that_is_drained() {
-    let Some(mut machines) = cluster(Library::DiscordJs, "--bot-moves never").await else { return };
-    let at = machines.places(0).await[0];
-    let others = [(at + 1) % 3, (at + 2) % 3];
-
-    machines.suffer(&[(0, Trouble::Restart(at))]).await;
-    machines.are_whole().await;
-    machines.answers().await;
-    machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
-
-    warns(&machines, others[0], &format!("the bot waits for {}", name(at))).await;
-    let status = || said(&machines.run(others[0], "apolo status"));
-    until("the alarm", async || status().contains("it waits for its machine")).await;
-    assert_eq!(others.map(|nth| machines.reported(nth, "ready ").len()), [0, 0]);
-    machines.succeed(others[0], &format!("apolo drain {}", name(at)));
-    machines.answers().await;
-    assert_ne!(machines.places(others[0]).await, [at]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,7 +176,7 @@ async fn a_stopping_node_serves_until_a_slow_successor_is_ready_or_a_second_sign
 /// Runs the bot behind a launcher with this code, and expects the warning. Plain `npm start` must cause none.
 async fn a_launcher_is_named(library: Library, file: &str, launcher: &str) {
     const NODE: &str = "apolo run --bot-shards 2 -- npm start";
-    let Some(mut machines) = Machines::new(library).await else { return };
+    let Some(mut machines) = Machines::allowing_all(library).await else { return };
     machines.start(0, NODE);
     machines.places(0).await;
     // The scan at a deploy's start sees processes that have connected.
@@ -311,23 +230,4 @@ async fn a_launcher_in_python_under_bot_shards_is_named() {
 async fn a_launcher_in_a_shell_under_bot_shards_is_named() {
     a_launcher_is_named(Library::DiscordJs, "start.sh", "node answers.mjs & node answers.mjs")
         .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn data_that_python_saves_outside_its_folder_is_named() {
-    const SAVES: &str = r"
-import os, pathlib, threading, time
-def save():
-    while True:
-        pathlib.Path('../saved.new').write_text(str(time.time()))
-        os.replace('../saved.new', '../saved.json')
-        time.sleep(1)
-threading.Thread(target=save, daemon=True).start()
-";
-    let Some(machines) = cluster_with(Library::DiscordPy, SAVES, "").await else { return };
-
-    let status = warns(&machines, 0, "the bot changes").await;
-
-    assert!(status.contains("/saved.json on"), "{status}");
 }

@@ -21,7 +21,7 @@ async fn refuse(machines: &Machines, refused: &[usize], status: u16) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shards_leave_a_machine_that_cloudflare_refuses_unless_it_refuses_all() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     machines.form(PATIENT).await;
     let refused = machines.nodes.owner(apolo::ShardId(0)).await;
 

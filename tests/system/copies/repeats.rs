@@ -20,7 +20,7 @@ async fn pays(machines: &Machines) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_is_paid_twice_when_the_bot_crashes_or_its_machine_is_lost() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     (0..3).for_each(|nth| fs::write(machines.folder(nth).join("pays"), "").unwrap());
     machines.form("--repeats off").await;
     machines.keep_writing(Duration::from_millis(100));

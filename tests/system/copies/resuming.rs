@@ -8,6 +8,7 @@ use super::*;
 async fn cluster() -> Option<Machines> {
     let often = |it: &mut apolo::simulator::Options| it.heartbeat_interval = Duration::from_secs(2);
     let mut machines = Machines::with_discord(Library::DiscordJs, often).await?;
+    machines.nodes.allow_overlap_moves_and_repeats();
     machines.form(PATIENT).await;
     machines.keep_writing(WRITE_EVERY / 5);
     machines.answers().await;

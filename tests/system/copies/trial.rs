@@ -29,7 +29,7 @@ async fn discord_py_answers_again_soon_after_its_machine_goes_silent() {
 }
 
 async fn trial(library: Library) {
-    let Some(mut machines) = Machines::new(library).await else { return };
+    let Some(mut machines) = Machines::allowing_all(library).await else { return };
     let rounds = std::env::var("TRIAL_ROUNDS").map_or(20, |it| it.parse().expect("a number"));
     let own_start = own_start(library).await;
     machines.form("").await;
@@ -66,7 +66,7 @@ async fn trial(library: Library) {
 async fn own_start(library: Library) -> Duration {
     let mut times = [Duration::ZERO; 3];
     for time in &mut times {
-        let mut machines = Machines::new(library).await.expect("the test has its network");
+        let mut machines = Machines::allowing_all(library).await.expect("the test has its network");
         machines.keep_writing(WRITE_EVERY);
         let (discord, bot) = (machines.nodes.discord.addr(), library.command());
         let line = format!("apolo exec --gateway http://{discord} -- {bot}");

@@ -97,7 +97,7 @@ async fn one_fatal_message_does_not_move_a_sharding_manager() {
 
 /// Deploys code with a habit on a single node. That must fail with this reason, and the old process must go on.
 async fn a_deploy_fails(habit: &str, reason: &str, meanwhile: impl AsyncFnOnce(&Machines)) {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     machines.start(0, "apolo run --log-level info -- node answers.mjs");
     machines.places(0).await;
     machines.keep_writing(WRITE_EVERY);
@@ -148,7 +148,7 @@ async fn new_code_that_never_logs_in_fails_its_deploy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn while_apolo_starts_the_bot_the_status_says_so() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     machines.start(0, "apolo run -- node answers.mjs");
     until("the bot is ready", async || machines.bots(0).len() == 1).await;
     give(&machines, 0, "stuck", "");

@@ -1,7 +1,7 @@
 //! The conditions that must hold in every run. Those about keys, jobs, messages and members are checked beside their load.
 
-mod data;
 pub(crate) mod events;
+mod homes;
 pub(crate) mod kills;
 pub(crate) mod owners;
 pub(crate) mod service;
@@ -24,7 +24,7 @@ pub(crate) enum Condition {
     EqualStates,
     Linearizable,
     DeploysKeepFiles,
-    BotStaysWithData,
+    BotStaysAtHome,
     JobsEndOnce,
     MessagesRunOnce,
     BroadcastsReachAll,
@@ -57,7 +57,7 @@ impl Condition {
         ("nodes have equal states at equal indexes", Self::EqualStates),
         ("key-value data is linearizable", Self::Linearizable),
         ("no deploy overwrites a file that was seen held", Self::DeploysKeepFiles),
-        ("a bot whose file was seen never starts elsewhere", Self::BotStaysWithData),
+        ("a copy with a home never starts elsewhere", Self::BotStaysAtHome),
         ("an accepted job ends, and only once", Self::JobsEndOnce),
         ("a message runs at most once, as its sender is told", Self::MessagesRunOnce),
         ("a broadcast reaches each shard, or says why not", Self::BroadcastsReachAll),

@@ -7,7 +7,7 @@ use apolo::{
     state::{Shard, State},
 };
 
-use super::{Condition, check, data, events};
+use super::{Condition, check, events, homes::Homes};
 use crate::simulation::plan::BotKind;
 use crate::simulation::record;
 use crate::simulation::world::{Phase, World};
@@ -20,6 +20,7 @@ pub(crate) struct States {
     seen: BTreeMap<LogIndex, Arc<State>>,
     /// The index at which each machine was last looked at.
     applied: BTreeMap<usize, LogIndex>,
+    homes: Homes,
     pub(crate) newest: Arc<State>,
 }
 
@@ -42,7 +43,7 @@ impl States {
             if index > self.newest.applied() {
                 record::trace(&format!("node{machine} has applied entry {}", index.0));
                 self.tell_changes(&state);
-                data::check_stay(world, &self.newest, &state);
+                self.homes.check(world, &self.newest, &state);
                 if state.format() != self.newest.format() && world.phase() == Phase::Faults {
                     record::count(RAISED_FORMATS);
                     record::tell(&format!("  the format is {}", state.format()));

@@ -17,8 +17,8 @@ mod client_pairs;
 mod clients;
 mod control;
 mod copies;
-mod data;
 mod deploys;
+mod homes;
 mod idle;
 mod losses;
 mod members;
@@ -39,7 +39,7 @@ use super::checks::events::dropped;
 use super::cluster::Effect::{self, Down, Drained, Frozen};
 use super::discord::shard_of;
 use super::load::process::{Habits, Process};
-use super::plan::{BotKind, Choices, Load, Plan};
+use super::plan::{ALLOWS_ALL, BotKind, Choices, Load, Plan};
 use super::record::{self, logged};
 use super::run::Run;
 use super::system::now;
@@ -66,8 +66,8 @@ pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
         clients::ALL,
         control::ALL,
         copies::ALL,
-        data::ALL,
         deploys::ALL,
+        homes::ALL,
         idle::ALL,
         losses::ALL,
         members::ALL,
@@ -97,6 +97,8 @@ pub(crate) struct Stage {
     seed: u64,
     choices: Choices,
     folder: PathBuf,
+    /// The flags that come before a scenario's own.
+    settings: &'static str,
     habits: Habits,
     loads: Vec<Load>,
     guilds_per_shard: u32,
@@ -113,6 +115,7 @@ impl Stage {
             seed,
             choices,
             folder,
+            settings: ALLOWS_ALL,
             habits,
             loads: Vec::new(),
             guilds_per_shard: 5,
@@ -144,12 +147,10 @@ impl Stage {
     }
 
     fn start(&mut self, nodes: usize, bot: BotKind, flags: &str) -> &mut Run {
-        let (habits, guilds_per_shard, flags) =
-            (self.habits, self.guilds_per_shard, flags.to_owned());
         let plan = Plan {
-            habits,
-            flags,
-            guilds_per_shard,
+            habits: self.habits,
+            flags: format!("{} {flags}", self.settings),
+            guilds_per_shard: self.guilds_per_shard,
             loads: self.loads.clone(),
             voters: nodes,
             buffers: self.buffers,

@@ -24,8 +24,10 @@ pub(in crate::app::node) async fn change(
         ChangeRequest::Move { shard, to } => hand_off(&state, shard, &to)?,
         ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
         ChangeRequest::Stop => return super::copies::switch(raft, true).await,
-        ChangeRequest::StartOn { node } => return super::data::start_on(raft, &node).await,
         ChangeRequest::KeepProcesses => return super::copies::keep_processes(raft).await,
+        ChangeRequest::StartOn { node, bot_shard } => {
+            return super::homes::start_on(raft, &node, bot_shard).await;
+        }
         ChangeRequest::Deploy(_)
         | ChangeRequest::Start { .. }
         | ChangeRequest::Leave
@@ -72,8 +74,8 @@ fn drain(state: &State, node: &str, wanted: bool) -> Result<(Command, String), S
         true => format!("{}'s {shards} shards are being moved to the other nodes", known.name),
         false => format!("{} accepts shards again", known.name),
     };
-    let of_the_bot = if wanted { super::data::after_drain(state, id)? } else { String::new() };
-    Ok((Command::DrainNode { node: id, wanted }, done + &of_the_bot))
+    let of_the_bot = if wanted { super::homes::after_drain(state, id) } else { "" };
+    Ok((Command::DrainNode { node: id, wanted }, done + of_the_bot))
 }
 
 fn hand_off(state: &State, shard: ShardId, to: &str) -> Result<(Command, String), String> {
@@ -141,7 +143,7 @@ async fn remove(
         Ok(_) => Ok(ChangeResult {
             done: format!(
                 "{name} is removed from the cluster; before it can join again, its data directory must be emptied{}",
-                super::data::after_removal(state, id)
+                super::homes::after_removal(state, id)
             ),
         }),
         Err(_) if !raft.reaches_quorum() => Err(format!(

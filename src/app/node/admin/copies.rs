@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use metrics::gauge;
 
-use super::changes::no_outcome;
+use super::changes::{name_of, no_outcome};
+use super::deploys::in_words;
 use super::findings::FileNames;
 use apolo_base::config::Config;
 use apolo_base::model::{Format, NodeId, ShardTotal, whole_millis};
 use apolo_consensus::raft::RaftHandle;
-use apolo_consensus::state::copies::{BotCopy, ControlCommand, CopyCommand, CopyId};
+use apolo_consensus::state::copies::{BotCopy, ControlCommand, CopyCommand, CopyId, Home};
 use apolo_consensus::state::{Command, Outcome, State, claims::ClaimStatus};
 use apolo_ports::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
 
@@ -22,6 +23,7 @@ pub(in crate::app::node) struct OwnHost {
     release: Option<String>,
     hold_commands_ms: Option<u64>,
     stop_delay_ms: Option<u64>,
+    stop_timeout_ms: u64,
 }
 
 impl OwnHost {
@@ -31,6 +33,7 @@ impl OwnHost {
             release: if config.runs_bot { config.bot_release.clone() } else { None },
             hold_commands_ms: config.hold_commands.map(whole_millis),
             stop_delay_ms: config.stop_delay.map(whole_millis),
+            stop_timeout_ms: whole_millis(config.stop_timeout),
         }
     }
 }
@@ -39,12 +42,15 @@ impl OwnHost {
 pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
     state.nodes().keys().find_map(|id| state.offer_of(*id))?;
     let copies = state.copies();
+    let homes = state.homes();
     let row = |(id, copy): (&CopyId, &BotCopy)| CopyRow {
         bot_shard: copy.bot_shard.map(|it| it.index),
         node: state
             .nodes()
             .get(&copy.node)
             .map_or_else(|| copy.node.to_string(), |it| it.name.clone()),
+        is_home: homes.get(copy.bot_shard.map_or(0, |own| own.index as usize))
+            == Some(&Home::On(copy.node)),
         status: status(state, copy),
         silent: false,
         restarts: copy.report.restarts,
@@ -64,6 +70,8 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
     let mut hosts: Vec<_> = state.staying_hosts().map(|(id, it)| (it.name.clone(), id)).collect();
     hosts.sort_unstable();
     let differs = |id| state.offer_of(id).is_some_and(|it| it.bot_shards != copies.bot_shards);
+    let notes = state.deploy_notes().iter();
+    let notes = notes.map(|(node, note)| in_words(note, &name_of(state, *node)));
     let mut view = CopiesView {
         wanted: copies.bot_shards.map_or(1, ShardTotal::get),
         ready: copies.wanted().map(|it| u32::from(ready.contains(&it))).sum(),
@@ -78,10 +86,10 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         deploy_failure: copies.deploy_failure.clone(),
         switches: state.bot_stop().switches,
         warnings: super::findings::warnings(state, FileNames::Hidden),
-        stay: None,
-        awaited_node: super::data::awaited_node(state),
-        deploy_notes: Vec::new(),
-        deploy_warnings: Vec::new(),
+        stay: super::homes::stay_note(state),
+        awaited_node: super::homes::awaited_node(state),
+        start_obstacle: super::homes::obstacle(state),
+        deploy_notes: notes.collect(),
         token_changed_on: Vec::new(),
         last_away_ms: None,
         back_for_ms: None,
@@ -90,13 +98,13 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         stopped: state.bot_stop().is_stopped(),
         hold_commands_ms: own.hold_commands_ms,
         stop_delay_ms: own.stop_delay_ms,
+        stop_timeout_ms: Some(own.stop_timeout_ms),
         update_obstacle: own
             .release
             .as_ref()
             .and_then(|it| super::findings::of_release(state, own.id, it)),
     };
     view.warnings.extend(super::shipping::note(state));
-    super::data::add_notes(&mut view, state, FileNames::Hidden);
     Some(view)
 }
 
@@ -125,7 +133,7 @@ fn is_connected(state: &State, copy: &BotCopy) -> bool {
 pub(super) fn publish(copies: &CopiesView) {
     gauge!("apolo_bot_copies_missing").set(copies.wanted - copies.ready);
     gauge!("apolo_bot_stopped").set(u8::from(copies.stopped));
-    gauge!("apolo_bot_warnings").set((copies.warnings.len() + copies.deploy_warnings.len()) as f64);
+    gauge!("apolo_bot_warnings").set(copies.warnings.len() as f64);
     if let Some(ms) = copies.last_away_ms {
         gauge!("apolo_bot_last_away_seconds").set(ms as f64 / 1_000.0);
     }
@@ -225,8 +233,13 @@ mod tests {
     use super::*;
     use apolo_consensus::state::copies::{CopyReport, fixtures::Hosts};
 
-    const OWN: OwnHost =
-        OwnHost { id: NodeId(1), release: None, hold_commands_ms: None, stop_delay_ms: None };
+    const OWN: OwnHost = OwnHost {
+        id: NodeId(1),
+        release: None,
+        hold_commands_ms: None,
+        stop_delay_ms: None,
+        stop_timeout_ms: 0,
+    };
 
     #[test]
     fn a_copy_without_its_connection_or_its_node_is_not_ready_whatever_it_has_reported() {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 
-use super::{changes::name_of, copies, data::put_into_words, findings::FileNames, view::NodeView};
+use super::{changes::name_of, copies, view::NodeView};
 use crate::app::node::own_deploys::{CopyRequest, Replacement};
 use apolo_base::model::{Format, NodeId};
 use apolo_consensus::state::State;
-use apolo_consensus::state::copies::{BotCopy, CopyId};
+use apolo_consensus::state::copies::{BotCopy, CopyId, DeployNote, StopFirstCause};
 use apolo_ports::api::{ChangeResult, DeployOptions, ReplacementRequest, ReplacementView};
 
 /// Begins a deploy of the whole bot.
@@ -71,21 +71,41 @@ pub(super) async fn replacement(
             "{node} does not answer for bot shard {bot_shard}; `apolo status` shows whether it runs there"
         ));
     };
-    let mut shown = ReplacementView {
+    Ok(ReplacementView {
         bot_shard: copy.bot_shard.map(|own| own.index),
+        notes: last.notes.iter().map(|note| in_words(note, &node)).collect(),
         node,
         copy: id.0,
         number: last.number,
         is_over: last.is_over,
         failure: last.failure,
         failed_pid: last.failed_pid,
-        notes: Vec::new(),
-        warnings: Vec::new(),
-    };
-    for note in &last.notes {
-        put_into_words(note, &shown.node, FileNames::Shown, &mut shown.notes, &mut shown.warnings);
+    })
+}
+
+/// A note of a deploy on this node. Only a node of version 0.7.0 has notes about files.
+pub(super) fn in_words(note: &DeployNote, node: &str) -> String {
+    match note {
+        DeployNote::StopsFirst(cause) => {
+            let cause = match cause {
+                StopFirstCause::Setting => "of --deploy stop-first".to_owned(),
+                StopFirstCause::File(_) => "it holds a file in memory".to_owned(),
+                StopFirstCause::Port(port) => format!("it holds port {port}"),
+                StopFirstCause::Unconnected => {
+                    "it has never connected to the node's gateway".to_owned()
+                }
+                StopFirstCause::Hang => "it hangs".to_owned(),
+            };
+            format!("the old process on {node} is stopped first, because {cause}")
+        }
+        DeployNote::AwaitsCommands { delay_ms } => format!(
+            "each old process on {node} has {} s to finish its commands, because of --stop-delay",
+            delay_ms / 1_000
+        ),
+        DeployNote::MayLoseChanges(_) => {
+            format!("both processes on {node} have used a file, so changes may be lost")
+        }
     }
-    Ok(shown)
 }
 
 /// During a move, this is the older copy.

@@ -6,13 +6,14 @@ use tokio::time::Instant;
 
 use apolo_base::model::NodeId;
 use apolo_consensus::state::State;
-use apolo_consensus::state::copies::{CodeVersion, HostFindings};
+use apolo_consensus::state::copies::CodeVersion;
 use apolo_ports::api::{CopiesView, GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
 
 /// For this long, a failed copy stops an update that has no `--bot-release`. Then it is only a note.
 const FAILURE_WARNS_FOR: Duration = Duration::from_secs(60);
 
-const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
+/// A host also writes this warning to its own log.
+pub(in crate::app::node) const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
                         its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
                         start the bot's own file and replace broadcastEval with apolo-client's messages";
 
@@ -23,48 +24,19 @@ pub(in crate::app::node) enum FileNames {
     Hidden,
 }
 
-impl FileNames {
-    /// How a sentence calls this file.
-    pub(super) fn of(self, path: &str) -> &str {
-        if self == Self::Shown { path } else { "a file" }
-    }
-}
-
 /// All warnings, for the status.
 pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
     let mut nodes: Vec<_> = state.nodes().iter().collect();
     nodes.sort_by_key(|(_, node)| &node.name);
-    let (copies, mut warnings, mut versions) = (state.copies(), Vec::new(), Vec::new());
+    let mut warnings = super::homes::warnings(state);
+    let mut versions = Vec::new();
+    let mut has_launcher = false;
     for (&id, node) in nodes {
         let (Some(findings), name) = (state.findings_of(id), &node.name) else { continue };
-        if state.is_waited_for(id) && state.stays_with_data(id) {
-            warnings.push(super::data::waiting(state, id, files));
-        } else if state.is_waited_for(id) && findings.data_file.is_some() {
-            warnings.push(format!(
-                "the bot waits for {name}, because its data is there: start that node with the bot's command"
-            ));
-        } else if state.is_waited_for(id) {
-            warnings.push(format!(
-                "the bot waits for {name}, which has --bot-moves never: start that node with the bot's command, or \
-                 run `apolo drain {name}` to move the bot without its files"
-            ));
-        }
         if !state.is_host(id) {
             continue;
         }
-        for risk in risks(findings, name, files) {
-            if !warnings.contains(&risk) {
-                warnings.push(risk);
-            }
-        }
-        if let Some(port) = findings.taken_port
-            && findings.deploy == copies.deploy
-        {
-            warnings.push(format!(
-                "the last deploy was repeated as stop-first on {name}, because the old process held port {port}; \
-                 --deploy stop-first saves the first try"
-            ));
-        }
+        has_launcher |= findings.has_launcher;
         if let Some(port) = state.code_of(id).and_then(|it| it.lost_port) {
             warnings.push(format!(
                 "nothing listens on port {port} of {name} since the last deploy, perhaps because the old process \
@@ -73,7 +45,9 @@ pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
         }
         versions.extend(findings.code.as_ref().map(|code| (name.as_str(), code)));
     }
-    warnings.extend(super::data::split(state, files));
+    if has_launcher {
+        warnings.push(LAUNCHER.to_owned());
+    }
     warnings.extend(differing_code(&versions, files));
     warnings
 }
@@ -87,7 +61,7 @@ pub(in crate::app::node) fn sources_differ(state: &State) -> bool {
     checksums.any(|other| Some(other) != first)
 }
 
-/// Replaces each warning and note by its form with the names of files.
+/// Replaces each warning by its form with the names of files.
 pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
     let [hidden, shown] = [FileNames::Hidden, FileNames::Shown].map(|it| warnings(state, it));
     let mut named: BTreeMap<_, _> = hidden.into_iter().zip(shown).collect();
@@ -95,9 +69,6 @@ pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
         if let Some(named) = named.remove(&*warning) {
             *warning = named;
         }
-    }
-    if let Some(copies) = &mut gateway.copies {
-        super::data::add_notes(copies, state, FileNames::Shown);
     }
 }
 
@@ -139,7 +110,7 @@ pub(super) fn with_own_release(mut view: StatusView) -> StatusView {
 
 /// Why an update must not go on after a node with this release.
 pub(super) fn of_release(state: &State, id: NodeId, release: &str) -> Option<String> {
-    if !state.would_await_trial(id, release) && !state.awaits_start_with_data(id, release) {
+    if !state.would_await_trial(id, release) && !state.awaits_start_at_home(id, release) {
         return None;
     }
     let name = &state.nodes().get(&id)?.name;
@@ -152,27 +123,6 @@ pub(super) fn of_release(state: &State, id: NodeId, release: &str) -> Option<Str
             "the release {release} on {name} has not passed its trial yet: wait before you update another node"
         ),
     })
-}
-
-/// The warnings that a host also writes to its own log.
-pub(in crate::app::node) fn risks(
-    findings: &HostFindings,
-    name: &str,
-    files: FileNames,
-) -> Vec<String> {
-    let left_behind = if findings.keeps_copies { None } else { findings.data_file.as_ref() };
-    let data = left_behind.map(|file| {
-        let file = files.of(file);
-        format!(
-            "the bot changes {file} on {name}, and would find other data after a move to another machine: keep the \
-             data in a database server, or set --bot-moves to never (wait for this machine) or always (move anyway)"
-        )
-    });
-    let mut warnings = Vec::from_iter(data);
-    if findings.has_launcher {
-        warnings.push(LAUNCHER.to_owned());
-    }
-    warnings
 }
 
 fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> Option<String> {
@@ -203,7 +153,9 @@ fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> O
 mod tests {
     use super::*;
     use apolo_base::model::{BootEpoch, BotShard, HealthStatus};
-    use apolo_consensus::state::copies::{ControlCommand, CopyCommand, HostCode, fixtures::Hosts};
+    use apolo_consensus::state::copies::{
+        ControlCommand, CopyCommand, HostCode, HostFindings, fixtures::Hosts,
+    };
 
     fn warnings(state: &State) -> Vec<String> {
         super::warnings(state, FileNames::Shown)
@@ -228,19 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn a_launcher_is_named_once_and_a_port_only_until_the_next_deploy() {
+    fn a_launcher_is_named_once() {
         let mut hosts = Hosts::new(2, false);
-        hosts.describe(1, HostFindings { has_launcher: true, ..HostFindings::default() });
-        let taken_port = Some(8080);
-        hosts.describe(
-            2,
-            HostFindings { has_launcher: true, taken_port, ..HostFindings::default() },
-        );
 
-        assert!(
-            warnings(&hosts.0)[1].contains("on node-2, because the old process held port 8080")
-        );
-        hosts.change(CopyCommand::Deploy(1));
+        for node in [1, 2] {
+            hosts.describe(node, HostFindings { has_launcher: true, ..HostFindings::default() });
+        }
 
         assert_eq!(warnings(&hosts.0), [LAUNCHER]);
     }
@@ -258,11 +203,10 @@ mod tests {
     }
 
     #[test]
-    fn an_update_waits_only_on_the_node_where_the_bot_stays_until_its_release_has_worked() {
-        let mut hosts = Hosts::new(0, false);
+    fn an_update_waits_only_on_the_home_until_its_release_has_worked() {
+        let mut hosts = Hosts::staying(0, &[1, 2, 3]);
         let copy = hosts.start_on(1)[0];
         hosts.identify(NodeId(1), BotShard::ONLY);
-        hosts.hold_file(1, "coins.json", true);
         let waits =
             |hosts: &Hosts| [1, 2].map(|id| of_release(&hosts.0, NodeId(id), "v2").is_some());
         assert_eq!(waits(&hosts), [true, false]);
@@ -272,20 +216,5 @@ mod tests {
         hosts.change(CopyCommand::Control(ControlCommand::Judge(copy, BootEpoch(1), None)));
 
         assert_eq!(waits(&hosts), [false, false]);
-    }
-
-    #[test]
-    fn a_bot_that_waits_for_its_machine_says_so() {
-        let mut hosts = Hosts::new(0, false);
-        hosts.start_on(1);
-        for node in 1..=2 {
-            hosts.describe(node, HostFindings { keeps_copies: true, ..HostFindings::default() });
-        }
-        assert_eq!(warnings(&hosts.0), [""; 0]);
-
-        (1..=2).for_each(|node| hosts.lose(node));
-
-        let [only] = &warnings(&hosts.0)[..] else { panic!("one warning") };
-        assert!(only.contains("`apolo drain node-1`"), "{only}");
     }
 }

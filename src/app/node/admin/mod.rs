@@ -3,7 +3,7 @@
 //! `startup_status` answers from the first moment on, and soon also about Raft and the disk. Once the node runs, `view`
 //! answers:
 //!
-//! - Status: `rows`, `bot_shards`, `data`, `findings` and `gauges` describe the state. `peer_status` asks the other nodes.
+//! - Status: `rows`, `bot_shards`, `findings`, `homes` and `gauges` describe the state. `peer_status` asks the other nodes.
 //! - Data: `kv`, `jobs`, `backup` and `logs`.
 //! - Changes: `changes`, `deploys`, `reshard` and `tokens`.
 
@@ -11,10 +11,10 @@ mod backup;
 pub(super) mod bot_shards;
 mod changes;
 pub(super) mod copies;
-pub(super) mod data;
 mod deploys;
 pub(super) mod findings;
 mod gauges;
+pub(super) mod homes;
 pub(super) mod jobs;
 pub(super) mod kv;
 pub(super) mod logs;

@@ -118,7 +118,7 @@ impl NodeView {
             },
             lost: node.presence == NodePresence::Lost,
             drains: node.drain != Drain::No,
-            stays_drained: matches!(node.drain, Drain::Wanted | Drain::Stopping { wanted: true }),
+            stays_drained: node.stays_drained(),
             shards: shards.get(id).copied().unwrap_or_default(),
             boot: node.boot.0,
             said: None,

@@ -379,9 +379,16 @@ impl Parts {
     fn show(&self, view: NodeView, member: &ClusterMember, stop: &CancellationToken) {
         let health = view.health.clone();
         health.start(member, &view, &self.config, self.startup_status.told(), &self.threads, stop);
-        let (signs, hang_timeout) = (health.clone(), self.config.hang_timeout);
+        let signs = health.clone();
         let exchange = move |last_start| signs.exchange(last_start);
-        control::place_bot_copies(&member.raft, &member.lease, hang_timeout, exchange, stop);
+        control::place_bot_copies(
+            &member.raft,
+            &member.lease,
+            &self.config,
+            member.boot,
+            exchange,
+            stop,
+        );
         let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.

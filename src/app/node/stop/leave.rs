@@ -56,7 +56,7 @@ pub(in crate::app::node) async fn check(
     Ok(ChangeResult {
         done: format!(
             "{name} is leaving: it hands off {shards} shards, is removed from the cluster, and its process ends{}",
-            admin::data::after_removal(state, me)
+            admin::homes::after_removal(state, me)
         ),
     })
 }

@@ -48,6 +48,7 @@ pub struct HostMemory {
     histories: BTreeMap<Option<BotShard>, StartHistory>,
     has_been_ready: bool,
     hang_timeout: Option<Duration>,
+    expected_nodes: usize,
     news: HostNews,
 }
 
@@ -71,10 +72,10 @@ pub struct HostNews {
 }
 
 impl HostMemory {
-    /// The memory of a node with this `--hang-timeout`.
+    /// The memory of a node with this `--hang-timeout` and this `--expect`.
     #[must_use]
-    pub fn new(hang_timeout: Option<Duration>) -> Self {
-        Self { hang_timeout, ..Self::default() }
+    pub fn new(hang_timeout: Option<Duration>, expected_nodes: usize) -> Self {
+        Self { hang_timeout, expected_nodes, ..Self::default() }
     }
 
     /// Lets the time until `now` count against no copy, because the cluster could not serve one.
@@ -225,6 +226,12 @@ impl HostMemory {
     /// Whether the state may still show the host's copies as they were before its loss.
     pub(super) fn has_just_returned(&self, node: NodeId) -> bool {
         self.returned.contains_key(&node)
+    }
+
+    /// Whether every member, and every node that is still to join, has said whether it has the bot's command.
+    pub(super) fn have_all_reported(&self, state: &State) -> bool {
+        self.members.len() >= self.expected_nodes
+            && self.members.keys().all(|id| state.has_reported(*id))
     }
 
     pub(super) fn awaits_any(&self) -> bool {

@@ -2,6 +2,13 @@
 //!
 //! Promises:
 //!
+//! - A copy with a home starts only there, and nothing moves it.
+//! - A new cluster starts a single copy only if just one node has the bot's command. It spreads several copies once.
+//! - A copy whose home was removed waits for `apolo start --on`.
+//! - No copy starts or moves after `apolo stop`.
+//!
+//! Under `--bot-moves always`:
+//!
 //! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
 //! - A copy that gets events is stopped only when its successor is ready, unless its host stops first. The successor's
 //!   host says so after a trial, and ends a copy that fails it. The other hosts then try.
@@ -9,15 +16,12 @@
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
 //! - A new release gets one copy, beside the old one. After a failure there, a copy that works does not move to it.
-//! - No copy starts or moves after `apolo stop`.
-//! - A copy on a host with `--bot-moves never` moves only when that is drained or removed. This goes before the rest.
-//! - A copy with data files on its host moves only when that is removed. A move that has begun is called off.
 //! - Once a fix of the code works, earlier failures keep no copy from a host, so the copies spread evenly again.
 //!
 //! `progress.rs` judges each copy, `recovery.rs` notices a fix, `memory.rs` keeps the times, and this file decides.
 
 #[cfg(test)]
-mod data_tests;
+mod home_tests;
 mod memory;
 mod progress;
 mod recovery;
@@ -32,8 +36,8 @@ use std::collections::BTreeMap;
 
 use super::MOVES_MAX;
 use crate::state::claims::{ClaimRequest, ClaimStatus};
-use crate::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
-use crate::state::{Drain, NodeRecord, State};
+use crate::state::copies::{BotCopy, CopyId, CopyStep, Home, StartReason};
+use crate::state::{NodeRecord, State};
 use apolo_base::model::{BotShard, Format, NodeId};
 use progress::Verdict;
 
@@ -66,13 +70,15 @@ struct CopyPlan<'a> {
     running: BTreeMap<Option<BotShard>, Vec<Placed<'a>>>,
     /// How many of these each staying host has, with those that this plan starts.
     load: BTreeMap<NodeId, usize>,
+    homes: BTreeMap<Option<BotShard>, Home>,
 }
 
 impl<'a> CopyPlan<'a> {
     fn new(state: &'a State, memory: &'a HostMemory) -> Self {
         let running = state.copies().wanted().map(|it| (it, Vec::new())).collect();
         let load = state.staying_hosts().map(|(id, _)| (id, 0)).collect();
-        let mut plan = Self { state, memory, running, load };
+        let homes = state.copies().wanted().zip(state.homes().into_owned()).collect();
+        let mut plan = Self { state, memory, running, load, homes };
         for (id, copy) in plan.all().filter(|(_, copy)| !copy.is_stopping) {
             if let Some(copies) = plan.running.get_mut(&copy.bot_shard) {
                 copies.push((id, copy));
@@ -126,22 +132,24 @@ impl<'a> CopyPlan<'a> {
         if must_wait {
             return None;
         }
-        let to = self.node_with_data().or_else(|| self.best_host(bot_shard, |_, _| true))?;
+        let to = match self.homes.get(&bot_shard)? {
+            // A node that leaves is drained, and has ended its copies.
+            Home::On(node) if self.state.nodes()[node].stays_drained() => return None,
+            Home::On(node) => *node,
+            home if self.may_choose(home) => self.best_host(bot_shard, |_, _| true)?,
+            _ => return None,
+        };
         Some(self.start(to, bot_shard, StartReason::Missing))
     }
 
-    /// Where a bot without a copy belongs, even if it has to wait there. It may have saved only at its end, or have
-    /// another `--bot-shards`. A drained node may be leaving, which takes the bot from its data.
-    fn node_with_data(&self) -> Option<NodeId> {
-        if self.running.len() > 1 {
-            return None;
-        }
-        let has_data = |id| self.state.data_of(id).is_some_and(|data| data.stays);
-        let is_drained = |node: &NodeRecord| {
-            matches!(node.drain, Drain::Wanted | Drain::Stopping { wanted: true })
+    /// Whether the plan may choose the host of a copy that is not bound to a member.
+    fn may_choose(&self, home: &Home) -> bool {
+        let state = self.state;
+        let is_obvious = || {
+            self.memory.have_all_reported(state)
+                && (self.running.len() > 1 || state.nodes_with_command().count() == 1)
         };
-        let mut nodes = self.state.nodes().iter();
-        nodes.find(|(id, node)| has_data(**id) && !is_drained(node)).map(|(id, _)| *id)
+        *home == Home::Anywhere || state.may_start_anywhere() || *home == Home::New && is_obvious()
     }
 
     /// Begins to move a copy that can't stay where it is.
@@ -179,7 +187,8 @@ impl<'a> CopyPlan<'a> {
 
     /// Which of two copies of a bot shard has to stop, as soon as that is clear.
     fn end_move(&self, (old_id, old): Placed<'_>, (new_id, new): Placed<'_>) -> Option<CopyId> {
-        if !self.load.contains_key(&new.node) || self.state.stays_with_data(old.node) {
+        let is_at_home = self.homes.get(&old.bot_shard) == Some(&Home::On(old.node));
+        if !self.load.contains_key(&new.node) || is_at_home {
             Some(new_id)
         } else if new.report.is_ready {
             Some(old_id)

@@ -19,16 +19,19 @@ pub(super) struct Rig {
 impl Rig {
     /// Three hosts whose copies are ready.
     pub(super) fn new(bot_shards: u32, stops_first: bool) -> Self {
-        let hosts = Hosts::new(bot_shards, stops_first);
-        let mut rig = Self { hosts, memory: HostMemory::default(), now: Duration::ZERO };
+        let mut rig = Self::of(Hosts::new(bot_shards, stops_first));
         rig.settle();
         rig
+    }
+
+    pub(super) fn of(hosts: Hosts) -> Self {
+        Self { hosts, memory: HostMemory::default(), now: Duration::ZERO }
     }
 
     /// Commits plans until there is nothing to do. Returns the nodes of the copies that are not stopping.
     pub(super) fn plan(&mut self) -> Vec<u64> {
         for _ in 0..20 {
-            self.memory.observe(&self.hosts.0, (1..=3).map(NodeId), self.now);
+            self.memory.observe(&self.hosts.0, self.hosts.0.nodes().keys().copied(), self.now);
             let (steps, copies) = (plan_copies(&self.hosts.0, &self.memory), self.hosts.0.copies());
             if steps.is_empty() {
                 return copies
@@ -168,7 +171,7 @@ fn a_copy_that_must_not_move_waits_through_a_failure_a_stop_a_loss_and_a_slow_re
 }
 
 #[test]
-fn a_copy_that_must_not_move_leaves_a_drained_host_even_if_that_is_lost() {
+fn a_copy_that_must_not_move_stays_on_a_drained_host_even_if_that_is_lost() {
     for is_lost in [false, true] {
         let mut rig = kept_copy(false);
         if is_lost {
@@ -177,7 +180,7 @@ fn a_copy_that_must_not_move_leaves_a_drained_host_even_if_that_is_lost() {
 
         rig.drain(1, true);
 
-        assert_eq!(rig.settle(), [2]);
+        assert_eq!(rig.settle(), [1]);
     }
 }
 

@@ -35,9 +35,27 @@ pub enum CopyCommand {
     Control(ControlCommand),
     /// Needs format 13.
     Data(DataCommand),
+    /// Needs format 14.
+    Home(HomeCommand),
 }
 
-/// A change of what the cluster knows about the bot's data.
+/// A change of where the copies belong.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum HomeCommand {
+    /// Makes a host the home of a copy, and places the copy there. Stale while the copy runs on a reachable node.
+    Choose {
+        /// Counts the choices, so that one that is committed late changes nothing.
+        number: u32,
+        /// The host.
+        node: NodeId,
+        /// The copy's bot shard. `None` for the whole bot.
+        bot_shard: Option<BotShard>,
+    },
+    /// A node's process lacks the bot's command, so a new cluster need not wait for its offer.
+    Decline(NodeId, BootEpoch),
+}
+
+/// The commands of format 13. From format 14 on, all but the notes are stale.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum DataCommand {
     /// A host's process says which data files it has seen. Stale unless it has followed the last handover.

@@ -1,7 +1,7 @@
-//! The bot's data files on each machine, and `apolo start --on`. Needs format 13.
+//! The notes of a deploy, and the record of the bot's data that format 13 has in place of homes.
 //!
-//! A wrong move splits the data for good, so a copy waits for the node that has its data. The whole list is in that
-//! node's data directory (`supervisor/data`). The state has only its beginning.
+//! Version 0.7.0 lists the bot's files, and keeps a copy with them. The record remains so that stored logs open, and so
+//! that a leader of that version leaves the bot where it is during an upgrade. Format 14 empties it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CopyStep, StartReason};
 use crate::state::State;
-use apolo_base::model::{BootEpoch, NodeId};
+use apolo_base::model::{BootEpoch, Format, NodeId};
 
 /// The most notes of one deploy. A copy adds three at most, and equal ones of a node count once.
 const DEPLOY_NOTES_MAX: usize = 32;
@@ -86,6 +86,12 @@ pub(in crate::state) struct BotData {
     pub(super) deploy_notes: Vec<(NodeId, DeployNote)>,
 }
 
+impl BotData {
+    pub(super) fn forget_hosts(&mut self) {
+        self.hosts.clear();
+    }
+}
+
 impl State {
     /// What the node has last said about the bot's data, or what was handed to it.
     #[must_use]
@@ -96,7 +102,7 @@ impl State {
         self.bot_data.hosts.get(&node)
     }
 
-    /// The number of the last `apolo start --on`. A host that sees a new one drops its list, unless it was chosen.
+    /// The number of the last `apolo start --on` in format 13.
     #[must_use]
     pub fn handover(&self) -> u32 {
         self.bot_data.handover
@@ -110,13 +116,26 @@ impl State {
 
     /// Whether the node has the bot's copy, and data with which that has to stay. The list of an idle node, or of a
     /// successor on trial, holds nothing back.
-    #[must_use]
-    pub fn stays_with_data(&self, node: NodeId) -> bool {
+    pub(super) fn stays_with_data(&self, node: NodeId) -> bool {
         let copies = &self.copies;
         self.data_of(node).is_some_and(|data| data.stays)
             && copies.placed.iter().any(|(id, copy)| {
                 copy.node == node && !copy.is_stopping && copies.predecessor(*id).is_none()
             })
+    }
+
+    /// The record that this host must report in format 13, if the state has another.
+    ///
+    /// A leader of version 0.7.0 lets a drain move even a copy with `--bot-moves never`, unless the record says that it
+    /// stays. The record also outlasts a copy that ends while the bot is stopped.
+    #[must_use]
+    pub fn data_to_report(&self, node: NodeId) -> Option<HostData> {
+        if self.format != Format::BOT_DATA {
+            return None;
+        }
+        let known = self.data_of(node).cloned().unwrap_or_default();
+        let stays = self.findings_of(node)?.keeps_copies && (known.stays || self.is_home(node));
+        (stays != known.stays).then_some(HostData { handover: self.handover(), stays, ..known })
     }
 
     /// Whether the node's copies must end before their successors start.
@@ -125,14 +144,6 @@ impl State {
         self.offer_of(node).is_some_and(|offer| {
             offer.stops_first || self.data_of(node).is_some_and(|data| data.stops_first)
         })
-    }
-
-    /// A node on which a process of the bot may run, although the cluster can reach it.
-    #[must_use]
-    pub fn running_host(&self) -> Option<NodeId> {
-        let unstopped =
-            self.copies.placed.iter().filter(|(id, _)| !self.bot_stop.ended.contains(id));
-        unstopped.map(|(_, copy)| copy.node).find(|node| self.is_host(*node))
     }
 
     pub(super) fn note_data(
@@ -179,7 +190,10 @@ impl State {
         let is_host = self.staying_hosts().any(|(id, _)| id == to);
         let is_next = handover == self.bot_data.handover + 1;
         let bot_shard = self.copies.wanted().next()?;
-        if !is_next || !is_host || self.running_host().is_some() || self.copies.wanted().count() > 1
+        if !is_next
+            || !is_host
+            || self.running_host(None).is_some()
+            || self.copies.wanted().count() > 1
         {
             return None;
         }

@@ -2,16 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Drain, Outcome, State};
+use crate::state::{Outcome, State};
 use apolo_base::model::{BootEpoch, Format, NodeId};
 
 /// What a host says about the bot. Only `keeps_copies` and `code` affect the plan; the rest leads to warnings.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct HostFindings {
-    /// Whether it has `--bot-moves never`. Below format 13, it is also set for a copy that has data.
+    /// Whether it lacks `--bot-moves always`.
     pub keeps_copies: bool,
-    /// A data file that has changed while the bot ran there. `None` if `--bot-moves` is set, or the bot stays with its
-    /// data. Below format 13, it stands beside `keeps_copies` for the file with which the bot stays.
+    /// A file that the bot has changed. Only versions up to 0.7.0 report one.
     pub data_file: Option<String>,
     /// The code in the bot's folder. `None` until it has been read, and if there is too much.
     pub code: Option<CodeVersion>,
@@ -42,23 +41,6 @@ impl State {
             return None;
         }
         self.findings.get(&node)
-    }
-
-    /// Whether the node's copies wait for it instead of moving.
-    #[must_use]
-    pub fn keeps_copies(&self, node: NodeId) -> bool {
-        let is_set = self.findings_of(node).is_some_and(|findings| findings.keeps_copies)
-            && matches!(self.nodes[&node].drain, Drain::No | Drain::Stopping { wanted: false });
-        // Maintenance is a drain and a reboot, so a drain must not take the bot from its data.
-        is_set || self.stays_with_data(node)
-    }
-
-    /// Whether a copy waits for this node, which stops, is lost, or has not offered again.
-    #[must_use]
-    pub fn is_waited_for(&self, node: NodeId) -> bool {
-        self.keeps_copies(node)
-            && !(self.is_host(node) && self.nodes[&node].takes_orphans())
-            && self.copies.placed.values().any(|copy| copy.node == node)
     }
 
     pub(super) fn describe_host(

@@ -49,7 +49,29 @@ impl Hosts {
         self.change(CopyCommand::Describe(NodeId(node), boot, findings));
     }
 
-    /// The node has seen that the bot holds this file.
+    /// A new cluster in the newest format, in which these nodes have the bot's command, and none lets the bot move.
+    pub fn staying(bot_shards: u32, with_command: &[u64]) -> Self {
+        let mut hosts = Self(State::default());
+        hosts.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
+        hosts.apply(Command::RaiseFormat(Format::HOMES));
+        (1..=3).for_each(|node| hosts.boot(node));
+        with_command.iter().for_each(|node| hosts.offer_to_keep(*node, bot_shards, true));
+        hosts
+    }
+
+    /// What a node with the bot's command does at its start. It `keeps_copies` unless it has `--bot-moves always`.
+    pub fn offer_to_keep(&mut self, node: u64, bot_shards: u32, keeps_copies: bool) {
+        self.describe(node, HostFindings { keeps_copies, ..HostFindings::default() });
+        self.offer(node, bot_shards, true);
+    }
+
+    /// `apolo start --on`, for the copy with this index.
+    pub fn choose(&mut self, node: u64, index: usize) -> Outcome {
+        let bot_shard = self.0.copies().wanted().nth(index).unwrap();
+        self.change(CopyCommand::Home(self.0.choice_of(NodeId(node), bot_shard)))
+    }
+
+    /// A node of version 0.7.0 has seen that the bot holds this file.
     pub fn hold_file(&mut self, node: u64, path: &str, stays: bool) -> Outcome {
         self.apply(Command::RaiseFormat(Format::BOT_DATA));
         let files = vec![DataFile { path: path.to_owned(), kind: DataKind::Held }];

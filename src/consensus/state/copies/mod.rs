@@ -1,7 +1,8 @@
 //! Which node runs which copy of the bot's command, and how far a deploy has come.
 //!
 //! A node with a command is a **host**. The leader starts and stops copies on hosts (`placement/copies`), and each host
-//! reports on its own. To move a copy, the leader starts a successor elsewhere.
+//! reports on its own. A copy stays on its home (`homes.rs`), unless the owner lets it move. To move a copy, the leader
+//! starts a successor elsewhere.
 //!
 //! Nothing here decides who gets events: a copy's process identifies like any other, and gets a claim.
 //!
@@ -14,16 +15,19 @@ mod data;
 mod findings;
 #[cfg(any(test, feature = "testing"))]
 pub mod fixtures;
+mod homes;
 mod releases;
 mod stop;
 #[cfg(test)]
 mod tests;
 
-pub use command::{ControlCommand, CopyCommand, CopyStep, DataCommand};
+pub use command::{ControlCommand, CopyCommand, CopyStep, DataCommand, HomeCommand};
 pub use copy::{BotCopy, CopyId, CopyReport, EndKind, HostOffer, StartReason};
 pub(super) use data::BotData;
 pub use data::{DataFile, DataKind, DeployNote, HostData, StopFirstCause};
 pub use findings::{CodeVersion, HostFindings};
+pub(super) use homes::Homes;
+pub use homes::{Home, HomeWait};
 pub use releases::HostCode;
 pub(super) use releases::Releases;
 pub use stop::BotStop;
@@ -95,7 +99,7 @@ impl Copies {
     }
 
     /// A node that has restarted starts its copies again, unless others have taken their place. None can take the place
-    /// of a copy that `stays` with its data.
+    /// of a copy that `stays`.
     fn offer(&mut self, node: NodeId, offer: HostOffer, stays: bool) {
         if self.offers.insert(node, offer) == Some(offer) {
             return;
@@ -166,7 +170,8 @@ impl Copies {
             CopyCommand::Offer(..)
             | CopyCommand::Describe(..)
             | CopyCommand::Control(_)
-            | CopyCommand::Data(_) => return None,
+            | CopyCommand::Data(_)
+            | CopyCommand::Home(_) => return None,
         }
         Some(())
     }
@@ -262,7 +267,12 @@ impl State {
         if self.nodes.get(&node).is_none_or(|record| record.boot != offer.boot) {
             return Outcome::Stale;
         }
-        let stays = self.stays_with_data(node);
+        // A single node has no other hosts to agree with about `--bot-shards`.
+        let stays = if self.format < Format::HOMES {
+            self.stays_with_data(node)
+        } else {
+            self.is_home(node) && self.nodes.len() > 1
+        };
         let copies = Arc::make_mut(&mut self.copies);
         copies.offers.retain(|id, _| self.nodes.contains_key(id));
         copies.offer(node, offer, stays);
@@ -294,13 +304,20 @@ impl State {
     fn change_data(&mut self, command: DataCommand) -> Option<()> {
         match command {
             _ if self.format < Format::BOT_DATA => None,
+            DataCommand::Note(number, node, note) => self.note_deploy(number, node, note),
+            _ if self.format >= Format::HOMES => None,
             DataCommand::List(node, boot, data) => self.note_data(node, boot, data),
             DataCommand::StartOn(node, handover) => self.hand_over(node, handover),
-            DataCommand::Note(number, node, note) => self.note_deploy(number, node, note),
         }
     }
 
     pub(super) fn apply_copies(&mut self, command: CopyCommand) -> Outcome {
+        let outcome = self.change_copies(command);
+        self.settle_homes();
+        outcome
+    }
+
+    fn change_copies(&mut self, command: CopyCommand) -> Outcome {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the others change only the copies")]
         match command {
             CopyCommand::Offer(node, offer) => return self.take_offer(node, offer),
@@ -312,6 +329,9 @@ impl State {
             }
             CopyCommand::Data(command) => {
                 return self.change_data(command).map_or(Outcome::Stale, |()| Outcome::Applied);
+            }
+            CopyCommand::Home(command) => {
+                return self.change_homes(&command).map_or(Outcome::Stale, |()| Outcome::Applied);
             }
             CopyCommand::Deploy(_) if self.bot_stop.is_stopped() => return Outcome::Stale,
             CopyCommand::Deploy(number) if number > self.copies.deploy => {

@@ -77,11 +77,10 @@ impl State {
             && !self.nodes.keys().any(|it| self.keeps_copies(*it))
     }
 
-    /// Whether the bot stays on this node with its data, and this release has not worked there yet. No other node can try
-    /// it first.
+    /// Whether this node is a home, and this release has not worked yet. No other node can try it first.
     #[must_use]
-    pub fn awaits_start_with_data(&self, node: NodeId, release: &str) -> bool {
-        self.stays_with_data(node)
+    pub fn awaits_start_at_home(&self, node: NodeId, release: &str) -> bool {
+        self.is_home(node)
             && self.nodes.len() > 1
             && !self.is_passed_release(release)
             && self.claims().total().is_some()

@@ -286,3 +286,48 @@ fn the_commands_and_the_state_of_version_13_keep_their_bytes() {
     assert_eq!(written, include_str!("../../../../tests/data/state/state-v13.txt").trim());
     assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
 }
+
+#[test]
+fn in_format_13_a_host_reports_that_its_copy_stays_and_keeps_the_listed_files() {
+    let mut hosts = Hosts::new(0, false);
+    hosts.start_on(1);
+    hosts.hold_file(1, "coins.json", false);
+    hosts.hold_file(3, "coins.json", true);
+
+    hosts.offer_to_keep(1, 0, true);
+    hosts.offer_to_keep(2, 0, true);
+    hosts.offer_to_keep(3, 0, false);
+
+    let reports = [1, 2, 3].map(|node| hosts.0.data_to_report(NodeId(node)));
+    let reports = reports.map(|data| data.map(|data| (data.stays, data.files.len())));
+    assert_eq!(reports, [Some((true, 1)), None, Some((false, 1))]);
+}
+
+#[test]
+fn the_commands_and_the_state_of_version_14_keep_their_bytes() {
+    let mut hosts = Hosts::staying(5, &[1, 2]);
+    hosts.offer_to_keep(3, 5, false);
+    hosts.boot(4);
+    hosts.offer_to_keep(4, 5, true);
+    let mut commands = vec![HomeCommand::Decline(NodeId(1), BootEpoch(1))];
+    for (number, bot_shard) in (1..=4).zip(hosts.0.copies().wanted()) {
+        commands.push(HomeCommand::Choose { number, node: NodeId(number.into()), bot_shard });
+    }
+
+    let mut bytes = Vec::new();
+    for command in commands {
+        let command = Command::Copies(CopyCommand::Home(command));
+        bytes.extend(encode_command(&command));
+        assert_eq!(hosts.apply(command), Outcome::Applied);
+    }
+    hosts.apply(Command::RemoveNode { node: NodeId(2) });
+    hosts.apply(Command::Recover { node: NodeId(1), gone: Vec::new() });
+    bytes.extend(encode_state(&hosts.0));
+
+    let forgotten = Home::Forgotten("node-4".to_owned());
+    let each_kind = [Home::On(NodeId(1)), Home::Cleared, Home::Anywhere, forgotten, Home::New];
+    assert_eq!(*hosts.0.homes(), each_kind);
+    let golden = include_str!("../../../../tests/data/state/state-v14.txt").trim();
+    assert_eq!(apolo_base::codec::hex(&bytes), golden);
+    assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
+}

@@ -66,7 +66,7 @@ fn lost(node: &str) -> Trouble {
 }
 
 fn no_bot() -> Trouble {
-    Diagnosis::NoBot { waits_for_host: false, starts_bot: true }.trouble()
+    Diagnosis::NoBot { starts_bot: true }.trouble()
 }
 
 fn crash_loop() -> [Trouble; 2] {

@@ -25,9 +25,9 @@ pub enum Diagnosis<'a> {
     Log { dropped_lines: u64 },
 
     BotStopped,
-    BotStoppedAndMayMove,
-    NoBot { waits_for_host: bool, starts_bot: bool },
-    AwaitsData { node: &'a str },
+    NoBot { starts_bot: bool },
+    AwaitsHome { node: &'a str },
+    CannotStart { obstacle: &'a str },
     BotCrashes(&'a CrashLoop),
     CopyEnded { sentence: String, is_one_of_several: bool },
     DeployFailed { why: &'a str },
@@ -44,7 +44,7 @@ pub enum Diagnosis<'a> {
     RestInvalid { count: u64, most: String },
     RestAlone { nodes: &'a [String] },
 
-    StaysWithData(String),
+    StaysAtHome(String),
     Note(String),
 }
 
@@ -195,15 +195,8 @@ impl Diagnosis<'_> {
                 let text = "the bot is stopped, and its events wait: run `apolo start`";
                 (Kind::BotStopped, Degraded, text.to_owned())
             }
-            Self::BotStoppedAndMayMove => {
-                let text = "the bot is stopped, and its events wait: run `apolo start --on NODE` with the node that has \
-                            its data, because a plain start may choose another one";
-                (Kind::BotStopped, Degraded, text.to_owned())
-            }
-            Self::NoBot { waits_for_host, starts_bot } => {
-                let text = if waits_for_host {
-                    "the bot is not connected, so no command is answered: it waits for its machine"
-                } else if starts_bot {
+            Self::NoBot { starts_bot } => {
+                let text = if starts_bot {
                     "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, see \
                      `apolo logs`"
                 } else {
@@ -211,12 +204,15 @@ impl Diagnosis<'_> {
                 };
                 (Kind::NoBot, Critical, text.to_owned())
             }
-            Self::AwaitsData { node } => {
+            Self::AwaitsHome { node } => {
                 let text = format!(
-                    "the bot is not connected, so no command is answered: it waits for its machine, because its data is \
-                     on {node}; to start it elsewhere without that data, run `apolo start --on NODE`"
+                    "the bot is not connected, so no command is answered: it waits for its home, {node}; to start it \
+                     elsewhere without its data, run `apolo start --on NODE`"
                 );
                 (Kind::NoBot, Critical, text)
+            }
+            Self::CannotStart { obstacle } => {
+                (Kind::NoBot, Critical, format!("no command is answered: {obstacle}"))
             }
             Self::BotCrashes(crashes) => {
                 (Kind::BotCrashes, Degraded, format!("{}; {}", crashes.summary(), crashes.rate()))
@@ -297,7 +293,7 @@ impl Diagnosis<'_> {
                 );
                 (Kind::RestAlone, Healthy, text)
             }
-            Self::StaysWithData(text) => (Kind::StaysWithData, Healthy, text),
+            Self::StaysAtHome(text) => (Kind::StaysWithData, Healthy, text),
             Self::Note(text) => (Kind::Note, Healthy, text),
         }
     }

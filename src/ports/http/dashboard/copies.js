@@ -7,6 +7,10 @@ const BADGES = { ready: 'up', starting: 'draining', stopping: 'draining', silent
 
 const at = (id) => document.getElementById(id);
 
+function place({ node, isHome, botShard }) {
+  return node + (isHome ? ' (home)' : '') + (botShard === null ? '' : `, shard ${botShard}`);
+}
+
 function memory({ usage }) {
   if (!usage?.memoryBytes) return NONE;
   const limit = usage.memoryLimitBytes ? ` of ${bytes(usage.memoryLimitBytes)}` : '';
@@ -24,7 +28,7 @@ function release({ release: name, usage }) {
 export class Copies {
   constructor() {
     this.table = new Table(at('copies').querySelector('tbody'), [
-      { label: 'Runs on', head: true, read: text((row) => row.node + (row.botShard === null ? '' : `, shard ${row.botShard}`)) },
+      { label: 'Runs on', head: true, read: text(place) },
       { label: 'Status', read: (row, cell) => badge(cell, row.stopped ? 'stopped' : row.status, BADGES[row.status]) },
       { label: 'Release', read: text(release) },
       { label: 'Up', number: true, read: text(({ usage }) => (usage ? span(usage.uptimeMs) : NONE)) },
@@ -46,7 +50,8 @@ export class Copies {
     const rows = copies.rows.map((row) => (row.status === 'ready' ? { ...row, status: doubt(row) } : row));
     const isKnown = !isCutOff(status) && rows.every((row) => row.status !== 'unknown');
     const ready = `${number(copies.ready)} of ${plural(wanted, 'copy', 'copies')} ready`;
-    write(at('copies-under'), `${ready}${isKnown ? '' : ', as last known'}; ${plural(hosts.length, 'node')} can run it`);
+    const where = copies.startObstacle ?? (rows.some((row) => row.isHome) ? 'it stays on its home' : `${plural(hosts.length, 'node')} can run it`);
+    write(at('copies-under'), `${ready}${isKnown ? '' : ', as last known'}; ${where}`);
     const [away, under] = !isKnown ? ['unknown', 'this node has no news of it']
       : isAway(status) ? ['now', 'it gets no events, or does not answer']
         : lastAwayMs ? [span(lastAwayMs), `until ${span(backForMs)} ago`] : ['never', 'since this node started'];

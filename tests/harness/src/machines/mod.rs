@@ -31,7 +31,7 @@ use crate::{
     apolo,
     discord::{happen, quiet_discord},
     manual::root,
-    nodes::{Nodes, TOKEN},
+    nodes::{Nodes, TOKEN, name},
     said, until,
 };
 
@@ -84,7 +84,14 @@ impl Machines {
         Self::with_discord(library, |_| ()).await
     }
 
-    /// The same, with other options of the simulator.
+    /// The same, for a bot that may overlap, move and get an event twice.
+    pub async fn allowing_all(library: Library) -> Option<Self> {
+        let mut machines = Self::new(library).await?;
+        machines.nodes.allow_overlap_moves_and_repeats();
+        Some(machines)
+    }
+
+    /// Like [`Self::new`], with other options of the simulator.
     pub async fn with_discord(library: Library, adjust: fn(&mut Options)) -> Option<Self> {
         let [installer, packages, script] = library.parts();
         (skips::installs(installer, "tests/libraries") && network::is_isolated()).then_some(())?;
@@ -158,14 +165,34 @@ impl Machines {
         }
     }
 
-    /// Starts a new cluster that runs the bot, with these flags, and waits until the bot is ready.
+    /// Starts a new cluster that runs the bot, with these flags, and waits until the bot is ready. A single copy that
+    /// may not move has its home on the first machine.
     pub async fn form(&mut self, flags: &str) {
+        self.start_nodes(flags);
+        self.choose_first_home().await;
+        self.are_whole().await;
+    }
+
+    /// Starts the nodes of a new cluster, with these flags and the bot's command.
+    pub fn start_nodes(&mut self, flags: &str) {
         self.succeed(0, "apolo ca create --ca-dir ca");
         self.share_ca();
         let settings = format!("{flags} -- {}", self.library.command());
         self.nodes.settings = settings.split_whitespace().map(str::to_owned).collect();
         (0..3).for_each(|nth| self.nodes.run(nth));
-        self.are_whole().await;
+    }
+
+    /// Starts the bot of a new cluster on the first machine, if it waits for that choice.
+    pub async fn choose_first_home(&self) {
+        let mut seen = CopiesView::default();
+        let is_decided = async || {
+            seen = self.copies(0).await.unwrap_or_default();
+            seen.hosts.len() == 3 && (seen.start_obstacle.is_some() || !seen.rows.is_empty())
+        };
+        until("the bot starts, or waits for its home", is_decided).await;
+        if seen.start_obstacle.is_some() {
+            self.succeed(0, &format!("apolo start --on {}", name(0)));
+        }
     }
 
     /// Stops a node with this signal. It must end with status 0.

@@ -201,6 +201,13 @@ impl Nodes {
         command
     }
 
+    /// Lets the bot overlap, move and get an event twice, unless a flag says otherwise.
+    pub fn allow_overlap_moves_and_repeats(&mut self) {
+        self.set("APOLO_DEPLOY", "start-first");
+        self.set("APOLO_BOT_MOVES", "always");
+        self.set("APOLO_REPEATS", "on");
+    }
+
     /// Starts a command as a node's process. All of its output goes to the node's log.
     pub fn spawn(&mut self, nth: usize, mut command: Command) -> io::Result<()> {
         let log = File::options().create(true).append(true).open(self.file(nth, "log"))?;

@@ -91,7 +91,7 @@ fn parse(seeds: &str) -> Vec<u64> {
 async fn run(seed: u64, rounds: usize) {
     let mut plan = Plan::of(seed);
     plan.rounds.truncate(rounds);
-    let Some(mut machines) = Machines::new(plan.library).await else { return };
+    let Some(mut machines) = Machines::allowing_all(plan.library).await else { return };
     let began = Instant::now();
     let _named = NamedOnPanic(seed, &plan);
     (0..3).for_each(|nth| give(&machines, nth, "slow", plan.start));

@@ -50,12 +50,10 @@ pub(super) struct ObservedCluster {
     pub(super) starts_bot: bool,
     /// Whether the operator has stopped the bot.
     pub(super) is_stopped: bool,
-    /// Whether a plain start may choose another node, against `--bot-moves never`.
-    pub(super) start_may_move: bool,
-    /// Whether a copy waits for its machine.
-    pub(super) waits_for_host: bool,
-    /// The name of that machine's node, if the copy waits for its data.
-    pub(super) awaited_data_on: Option<String>,
+    /// The name of a home for which a copy waits.
+    pub(super) awaited_home: Option<String>,
+    /// Why a copy does not start until the owner acts.
+    pub(super) start_obstacle: Option<String>,
     /// The values of `--expect` and `--voters`.
     pub(super) expected_nodes: usize,
     pub(super) wanted_voters: usize,
@@ -93,18 +91,15 @@ impl ObservedCluster {
 
     /// All troubles: first those of the whole, then those of each node.
     pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let (waits_for_host, starts_bot) = (self.waits_for_host, self.starts_bot);
-        let absence = match &self.awaited_data_on {
-            Some(node) => Diagnosis::AwaitsData { node },
-            None => Diagnosis::NoBot { waits_for_host, starts_bot },
+        let absence = match (&self.awaited_home, &self.start_obstacle) {
+            (Some(node), _) => Diagnosis::AwaitsHome { node },
+            (None, Some(obstacle)) => Diagnosis::CannotStart { obstacle },
+            (None, None) => Diagnosis::NoBot { starts_bot: self.starts_bot },
         };
         let bot = (self.botless_for >= ABSENT_FROM).then_some(absence);
         let fall = self.fall.as_deref().map(|sentence| Diagnosis::Commands { sentence });
-        let (bot, fall) = match (self.is_stopped, self.start_may_move) {
-            (true, true) => (Some(Diagnosis::BotStoppedAndMayMove), None),
-            (true, false) => (Some(Diagnosis::BotStopped), None),
-            (false, _) => (bot, fall),
-        };
+        let (bot, fall) =
+            if self.is_stopped { (Some(Diagnosis::BotStopped), None) } else { (bot, fall) };
         let whole = [self.of_the_voters(), self.of_the_members(), self.of_the_names(), bot, fall]
             .into_iter()
             .flatten();
