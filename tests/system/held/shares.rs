@@ -53,7 +53,8 @@ async fn nearly_all_commands_outlive_a_hang_of_ten_seconds() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_leaking_bot_is_renewed_three_times_and_no_command_fails() {
-    let Some(bot) = HeldBot::start("held.mjs", &["--bot-memory=300MiB"]).await else { return };
+    let settings = ["--bot-memory=300MiB", "--deploy=start-first"];
+    let Some(bot) = HeldBot::start("held.mjs", &settings).await else { return };
     let mut leaks = 0;
     let is_over = async |sent| {
         assert!(sent < 4_000, "{}", bot.nodes.log(0));

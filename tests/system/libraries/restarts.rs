@@ -20,7 +20,7 @@ use super::{
 /// no shard may identify while Discord still has its session.
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn a_bot_lives_through_restarts(script: Script, port: Port) {
-    let mut stage = Stage::single(port, &[]).await;
+    let mut stage = Stage::single(port, &["--repeats=on"]).await;
     // The bot and the node start at the same time, as after a reboot of their machine.
     let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
@@ -93,7 +93,7 @@ async fn a_session_that_discord_has_ended_costs_no_waiting_messages_in_a_later_r
         return;
     }
     let discord = Options { guilds: 50, tiny_guilds: true, ..small_bot(1, 0.0) };
-    let mut nodes = Nodes::start_with(discord, 1, &[]).await;
+    let mut nodes = Nodes::start_with(discord, 1, &["--repeats=on"]).await;
     let (url, guild) = (Port::Gateway.url(&nodes, 0), nodes.guilds()[0]);
     let write = |nodes: &Nodes, count| -> BTreeSet<_> {
         (0..count).map(|_| happen(&nodes.discord, guild, EventKind::MessageCreate)).collect()

@@ -118,7 +118,7 @@ async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_takes_over_again_keeps_its_session_and_its_presence() {
-    let nodes = Nodes::start(1, &[]).await;
+    let nodes = Nodes::start(1, &["--repeats=on"]).await;
     let (old, shards) =
         (Process::start(nodes.gateway(0), [0, 1]).await, u64::from(nodes.shards.get()));
     let has_updates = async |rounds: u64| {

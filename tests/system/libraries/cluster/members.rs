@@ -155,7 +155,7 @@ async fn has_the_right_members_after_a_failed_successor(script: Script) {
     if !script.can_run() {
         return;
     }
-    let nodes = Nodes::start(2, &["--intents=GUILDS,GUILD_MEMBERS", PATIENT]).await;
+    let nodes = Nodes::start(2, &["--intents=GUILDS,GUILD_MEMBERS", "--repeats=on", PATIENT]).await;
     let start = async |nth| {
         let mut bot = script.start(&format!("http://{}", nodes.gateway(nth)));
         bot.ready().await;
