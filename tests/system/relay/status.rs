@@ -55,7 +55,7 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
     until("the backlogs of all nodes are summed", has_all).await;
     let view = gateway(&nodes, 2).await;
     let shown = view.bot_shards[0].process.as_ref().expect("it has a process");
-    assert_eq!((&*shown.library, &*shown.node), ("test", "node-1"));
+    assert_eq!((&*shown.library, &*shown.node), ("Eris", "node-1"));
     assert!(shown.address.starts_with("localhost@"), "{shown:?}");
     assert_eq!(view.bot_shards[1].status, BotShardStatus::Missing);
     assert_eq!(view.waiting[0].process.node, "node-2");
