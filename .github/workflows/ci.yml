@@ -33,6 +33,8 @@ jobs:
           python-version: "3.11"
       # .ci/run would compile it.
       - uses: taiki-e/install-action@nextest
+      - name: Let a user without root have the sandbox of `apolo dev`
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
       - name: Give what root has built back to the user who saves the cache
         run: sudo chown -R "$USER" ~/.cargo target

@@ -192,7 +192,7 @@ chatTest('page: draws what the bot sends', ['--shards=1', '--', ...BOTS['discord
 
 for (const nodes of [1, 3]) {
   const slow = ['sh', '-c', 'sleep 6; exec "$@"', 'sh', ...BOTS['discord.js']];
-  chatTest(`note: a command waits for the killed bot of ${nodes} nodes`, [`--nodes=${nodes}`, '--shards=1', '--', ...slow], async (chat) => {
+  chatTest(`note: a command waits for the killed bot of ${nodes} nodes`, [`--nodes=${nodes}`, '--shards=1', ...(nodes === 1 ? ['--hold-commands=2min'] : []), '--', ...slow], async (chat) => {
     await chat.page.locator('#kill-bot').click();
     await chat.sees('the bot was killed', '.note');
     // The note comes with the signal. A command that is written to a process before it has ended is never held.

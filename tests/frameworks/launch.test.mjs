@@ -183,13 +183,13 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
   });
 });
 
-describe('a bot that goes past `apolo dev`', () => {
+describe('a bot that goes past `apolo dev --no-sandbox`', () => {
   it('gets no real token from its variables, and ends the run', async (test) => {
     const stage = await arrange(test, { hasNode: false });
     writeFileSync(join(stage.folder, '.env'), `IN_FILE=${TOKEN}-real\n`);
     const bot = 'import os, time; print("got", os.environ["IN_FILE"], os.environ["SET"], flush=True); time.sleep(1); exit(1)';
 
-    stage.start('bot', ['dev', '--', PYTHON, '-I', '-c', bot], { SET: `${TOKEN}-real` }, { cwd: stage.folder });
+    stage.start('bot', ['dev', '--no-sandbox', '--', PYTHON, '-I', '-c', bot], { SET: `${TOKEN}-real` }, { cwd: stage.folder });
 
     const { status, output } = await stage.ended('bot');
     assert.match(output, /^got [^]*goes past apolo/m);
@@ -204,7 +204,7 @@ describe('a bot that goes past `apolo dev`', () => {
     writeFileSync(join(stage.folder, 'hosts'), '127.0.0.2 discord.com gateway.discord.gg\n');
     const withHosts = ['--mount', 'sh', '-c', 'mount --bind ~/hosts /etc/hosts && exec "$@"', 'sh'];
 
-    stage.start('bot', [...withHosts, APOLO, 'dev', '--', PYTHON, '-I', 'ledger.py'], {}, { program: 'unshare' });
+    stage.start('bot', [...withHosts, APOLO, 'dev', '--no-sandbox', '--', PYTHON, '-I', 'ledger.py'], {}, { program: 'unshare' });
 
     const { status, output } = await stage.ended('bot');
     assert.match(output, /connected to Discord/);

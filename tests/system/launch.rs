@@ -336,6 +336,25 @@ async fn commands_in_its_folder_find_dev_and_restart_deploys_its_bot() {
 }
 
 #[tokio::test]
+async fn a_deploy_in_dev_shows_the_owners_edit_of_a_file_that_the_bot_has_changed() {
+    let Some(bot) = bot() else { return };
+    let folder = TempDir::new().unwrap();
+    let settings = folder.path().join("settings");
+    fs::write(&settings, "first").unwrap();
+    let script = r#"echo found $(cat settings); echo changed >settings; exec node "$0""#;
+    let words = ["--event-rate=0", "--", "sh", "-c", script, &bot];
+    let dev = Launched::node(folder.path(), "dev", &words, &[]);
+    let ask = |words: &[&str]| said(&dev.beside(folder.path(), words));
+    until("the status", async || ask(&["status"]).contains("1 of 1 ready")).await;
+
+    fs::write(&settings, "edited").unwrap();
+    assert!(ask(&["deploy"]).contains("deployed: 1 of 1"));
+
+    assert_eq!(dev.reported("found"), ["first", "edited"]);
+    assert_eq!(fs::read_to_string(settings).unwrap(), "edited");
+}
+
+#[tokio::test]
 async fn commands_find_a_cluster_of_dev_and_say_where_its_bot_is() {
     let folder = TempDir::new().unwrap();
     let gateway = format!("--gateway-addr={}", free_address());

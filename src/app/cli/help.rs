@@ -38,7 +38,10 @@ const EVERYDAY: [(&str, &str); 4] = [
         "join",
         "data-dir name config log-level http-addr deploy hold-commands discover expect ca-dir join-token-file bot-shards",
     ),
-    ("dev", "nodes shards guilds event-rate for data-dir log-level deploy hold-commands intents"),
+    (
+        "dev",
+        "nodes shards guilds event-rate for allow-host publish no-sandbox data-dir log-level deploy hold-commands",
+    ),
     (
         "doctor",
         "json notify live watch resume-proxy yes data-dir config intents total-shards ca-dir",

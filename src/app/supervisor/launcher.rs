@@ -22,6 +22,9 @@ pub trait Launcher: fmt::Debug + Send + Sync {
     /// If no process could be created.
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>>;
 
+    /// Called when a deploy begins, before its new process starts.
+    fn note_deploy(&self) {}
+
     /// Bytes that tell the command from others, also after a restart of the node.
     fn command(&self) -> Option<Vec<u8>> {
         None

@@ -73,32 +73,18 @@ fn written(path: &Path) -> Environment {
 /// The variables that may hold a real token, in the environment and in the files `.env*` and `*.env` of a folder.
 #[doc(hidden)]
 pub fn names_of_tokens(folder: &Path, environment: &Environment) -> BTreeSet<String> {
-    let all = assignments(folder, environment).into_iter();
-    all.filter(|(_, name, value)| candidate(name, value).is_some() || is_real(value))
-        .map(|(_, name, _)| name)
-        .collect()
-}
-
-/// The file, name and value of each variable in the files `.env*` and `*.env` of a folder. Those of the environment
-/// follow, without a file.
-#[doc(hidden)]
-pub fn assignments(
-    folder: &Path,
-    environment: &Environment,
-) -> Vec<(Option<String>, String, String)> {
     let mut all = Vec::new();
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        let file = entry.file_name().to_string_lossy().into_owned();
-        if file.contains(".env")
+        if entry.file_name().to_string_lossy().contains(".env")
             && let Ok(Some(text)) = read(&entry.path())
         {
-            let found = variables(&text, environment).into_iter();
-            all.extend(found.map(|(name, value)| (Some(file.clone()), name, value)));
+            all.extend(variables(&text, environment));
         }
     }
-    let set = |name: &str| Some((None, name.to_owned(), environment.value(name).ok()??.to_owned()));
+    let set = |name: &str| Some((name.to_owned(), environment.value(name).ok()??.to_owned()));
     all.extend(environment.names().filter_map(set));
-    all
+    all.retain(|(name, value)| candidate(name, value).is_some() || is_real(value));
+    all.into_iter().map(|(name, _)| name).collect()
 }
 
 /// The variables of apolo that only the file sets, where they have no effect. Names without `APOLO_` may be the bot's.

@@ -3,7 +3,7 @@
 //! `linux` has the exact ways. `portable` does the same with what macOS has, and its tests run on Linux too. The only
 //! other code for one system is `store/real_sync.rs`.
 //!
-//! `processes` is the only reader of other processes' files in `/proc`.
+//! `processes` is the only reader of other processes' files in `/proc`. `sandbox` has the namespaces of `apolo dev`.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -11,6 +11,7 @@ mod linux;
 #[cfg_attr(target_os = "linux", expect(unreachable_pub, reason = "here only the tests use it"))]
 mod portable;
 pub mod processes;
+pub mod sandbox;
 
 #[cfg(target_os = "linux")]
 pub use linux::*;

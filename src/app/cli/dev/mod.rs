@@ -9,6 +9,7 @@ mod panel;
 mod picture;
 mod poll;
 mod recorder;
+mod sandbox;
 mod verdict;
 
 use std::{ffi::OsString, fs::File, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -48,6 +49,7 @@ use bot::DevBot;
 use panel::Panel;
 use poll::PolledNodes;
 use recorder::{RecordedCounts, Recorder};
+use sandbox::{Sandbox, SandboxArguments};
 use verdict::{DeliveryVerdict, judge, of_live_shards, without_late_starts};
 
 /// The token of consumers, unless the user sets another one.
@@ -95,6 +97,8 @@ pub(super) struct Arguments {
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
     #[command(flatten)]
+    sandbox: SandboxArguments,
+    #[command(flatten)]
     flags: NodeFlags,
     /// A Node.js or Python bot to run unchanged, after --
     #[arg(value_name = "COMMAND", last = true)]
@@ -112,25 +116,40 @@ impl Arguments {
         simulator::token(self.seed)
     }
 
-    /// The supervisor of the user's bot, if there is one.
+    fn needs_sandbox(&self) -> bool {
+        !self.command.is_empty() && !self.sandbox.no_sandbox
+    }
+
+    /// The supervisor of the user's bot, if there is one. A bot without a sandbox gets a guard.
     fn bot(
         &self,
         gateway: Option<SocketAddr>,
-    ) -> Result<Option<(Supervisor, BypassGuard)>, CommandFailure> {
+        sandbox: Option<&Sandbox>,
+    ) -> Result<(Option<Supervisor>, Option<BypassGuard>), CommandFailure> {
         if self.command.is_empty() {
-            return Ok(None);
+            return Ok((None, None));
         }
-        let command = BotCommand::local(self.command.clone(), gateway)?;
-        BypassGuard::around(command, &self.token()).map(Some)
+        let mut command =
+            BotCommand::local(self.command.clone(), gateway)?.with_false_token(&self.token())?;
+        command.sandbox = sandbox.map(Sandbox::entry);
+        let guard = if sandbox.is_none() { Some(BypassGuard::of(&command)?) } else { None };
+        Ok((Some(Supervisor::new(command)), guard))
     }
 
-    /// Checks the settings. Lets commands wait for the bot, unless a setting says otherwise.
+    /// Checks the settings. A single node keeps the defaults of `apolo run`. Several are there to show a failover, so
+    /// the bot gets every event, and its commands wait for it, unless a setting says otherwise.
     fn prepare(&mut self) -> Result<(), CommandFailure> {
         check_guilds(self)?;
         check_flags(&self.flags, self.nodes)?;
         let config = load(&self.flags.clone().sources(Environment::of_process())?)?.config;
         warn_of_misplaced_settings(&config);
         config.check_holding(!self.command.is_empty())?;
+        if self.nodes == 1 {
+            return Ok(());
+        }
+        if config.origin("repeats") == Origin::Default {
+            self.flags = self.flags.clone().or("repeats", "on");
+        }
         if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
             self.flags = self.flags.clone().or("hold-commands", "2min");
         }
@@ -147,15 +166,18 @@ const EXAMPLES: &str = "\
 Examples:
   apolo dev                                    16 shards, 500 events a second, until Ctrl-C
   apolo dev -- node bot.js                     with your own bot, and a page to talk to it
+  apolo dev --allow-host db:5432 -- npm start  let the bot reach a test database
   apolo dev --for 30s                          for 30 s; the exit status is 0 if no event was lost
   apolo dev --shards 64 --event-rate 5000      with more shards and events
   apolo dev --nodes 3                          a cluster: kill -9 a node and watch
   apolo dev --data-dir ./dev-data              keep the node's data after the run
 
 This needs neither a token nor Discord. It accepts any token and all intents.
-Only Discord is simulated, so give your bot test data: it may delete that of its
-real guilds. In the same folder, `apolo status`, `logs`, `events` and `deploy`
-find this run. Other commands need its --data-dir.";
+Your bot runs in a sandbox: it reaches only apolo, and its changes to files are
+gone after a deploy or the run. A single node has the defaults of `apolo run`,
+and --nodes sets `--repeats on --hold-commands 2min`. In the same folder, `apolo
+status`, `logs`, `events` and `deploy` find this run. Other commands need its
+--data-dir.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -216,17 +238,31 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
     let total =
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
     arguments.prepare()?;
-    let simulator = start_simulator(&arguments, total).await?;
-    let mut panel = Panel::open(&simulator, &arguments);
-    if arguments.nodes > 1 {
-        return Box::pin(cluster::run(&arguments, simulator, panel)).await;
+    let mut sandbox = None;
+    if arguments.needs_sandbox() {
+        sandbox = Some(Sandbox::open(&arguments.sandbox).await?);
     }
+    let simulator = start_simulator(&arguments, total).await?;
+    let panel = Panel::open(&simulator, &arguments);
+    if arguments.nodes > 1 {
+        return Box::pin(cluster::run(&arguments, simulator, panel, sandbox.as_mut())).await;
+    }
+    Box::pin(run_single(&arguments, total, simulator, panel, sandbox.as_mut())).await
+}
+
+async fn run_single(
+    arguments: &Arguments,
+    total: ShardTotal,
+    simulator: Simulator,
+    mut panel: Panel,
+    mut sandbox: Option<&mut Sandbox>,
+) -> Result<(), CommandFailure> {
     let screen = arguments.screen();
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
     })?;
     let ports = ["http-addr", "bot-addr", "discord-addr"].map(|key| arguments.flags.has(key));
-    let mut config = single_config(&arguments, &simulator, &temporary)?;
+    let mut config = single_config(arguments, &simulator, &temporary)?;
     config.total_shards = Some(total);
     let log = logs(&config, screen.is_some(), &temporary)?;
     let metrics =
@@ -267,11 +303,14 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         tokio::spawn(poll::poll([client].into(), sender));
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
-    let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
+    if let Some(sandbox) = &mut sandbox {
+        sandbox.allow(bots_ports(&run, &arguments.flags))?;
+    }
+    let (own_bot, guard) = arguments.bot(run.node.gateway_addr(), sandbox.as_deref())?;
     let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config)));
     let runner = own_bot.clone().map(|bot| CopyRunner::new(bot, &run.node));
     panel.introduce()?;
-    introduce(&run, &arguments, &config, log)?;
+    introduce(&run, arguments, &config, log)?;
     let started = panel.bot.clone();
     let limit = arguments.run_for.map(|span| run.started + span);
     let watched = async {
@@ -279,6 +318,20 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         Box::pin(finish(run, panel, config)).await
     };
     beside(own_bot, runner, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
+}
+
+/// The ports that the bot reaches from its sandbox. It may want the default ports from 3000 on for itself.
+fn bots_ports(run: &DevRun, flags: &NodeFlags) -> Vec<SocketAddr> {
+    let mut ports = vec![run.simulator.addr()];
+    ports.extend(run.node.gateway_addr());
+    ports.extend(run.node.bot_addr());
+    if flags.has("http-addr") {
+        ports.push(run.node.http_addr());
+    }
+    if flags.has("discord-addr") {
+        ports.extend(run.node.discord_addr());
+    }
+    ports
 }
 
 /// The configuration of a single node.
@@ -295,6 +348,10 @@ fn single_config(
     if !flags.has("quic-addr") {
         // No other node connects to this port, and several runs may be active at once.
         config.quic_addr = ([127, 0, 0, 1], 0).into();
+    }
+    if arguments.needs_sandbox() && config.origin("bot-addr") == Origin::Default {
+        // In the sandbox, a port can't give way to the bot. The bot finds this one in a variable.
+        config.bot_addr.iter_mut().for_each(|address| address.set_port(0));
     }
     if !flags.has("wait-for") {
         config.wait_for = Vec::new();
@@ -418,6 +475,9 @@ fn introduce(
         ))?;
     }
     say(format_args!("data       {}", config.data_dir.display()))?;
+    if !arguments.command.is_empty() {
+        arguments.sandbox.introduce()?;
+    }
     match log {
         Some(path) => say(format_args!("log        {}", path.display())),
         None => Ok(()),

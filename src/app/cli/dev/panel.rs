@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Arguments, gateway::conclusion};
+use super::{Arguments, gateway::conclusion, sandbox};
 use crate::app::cli::{
     CommandFailure,
     dev_runs::cache_file,
@@ -43,6 +43,8 @@ pub(super) struct Panel {
     crashed_at: Option<Instant>,
     /// How the bot's last process that crashed has ended.
     last_crash: Option<String>,
+    /// What the sandbox may have to do with a failure of the bot, until that is printed.
+    advice: Option<&'static str>,
     deploy: Option<AbortOnDropHandle<()>>,
 }
 
@@ -71,6 +73,7 @@ impl Panel {
             was_ready: false,
             crashed_at: None,
             last_crash: None,
+            advice: arguments.needs_sandbox().then_some(sandbox::ADVICE),
             deploy: None,
         }
     }
@@ -156,6 +159,11 @@ impl Panel {
             Some(BotState::Crashed { status, is_success, .. }) => {
                 let verb = if is_success { "ended" } else { "crashed" };
                 let crash = format!("the bot has {verb} ({status})");
+                // The button has noted its kill by now.
+                if self.crashed_at.is_none() {
+                    // If the output is closed, the run's last lines fail.
+                    let _ = self.advice.take().map(say);
+                }
                 self.crashed(&crash);
                 self.last_crash = Some(crash);
             }
@@ -199,6 +207,7 @@ impl Panel {
                 "commands   {count} registered, and kept for the next run in this folder"
             ));
         }
+        self.advice.into_iter().try_for_each(say)?;
         Err(CommandFailure::failed("the bot never connected").help(match end {
             Some(end) => format!("See its output above: {end}."),
             None => {

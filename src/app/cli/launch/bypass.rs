@@ -1,7 +1,8 @@
 //! Keeps a bot under `apolo dev` from the real Discord, in case it does not load the scripts.
 //!
 //! Each variable with a token gets the simulator's instead; dotenv overwrites no variable. A token in the code or in
-//! another file can't be hidden. So on Linux the bot's processes are watched until the scripts have redirected it.
+//! another file can't be hidden. So without a sandbox, the bot's processes are watched on Linux until the scripts have
+//! redirected it.
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BotCommand, not_started, scripts::is_runtime, silence::CONNECTS_WITHIN};
 use crate::app::cli::CommandFailure;
-use crate::app::supervisor::Supervisor;
 use apolo_base::config::{Environment, dot_env};
 use apolo_base::model::Token;
 use apolo_base::system::processes::{own_descendants, peers, program, sockets};
@@ -34,31 +34,37 @@ const DISCORDS_HOSTS: [&str; 2] = ["discord.com", "gateway.discord.gg"];
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
-/// Watches the bot of `apolo dev`.
+/// Watches a bot of `apolo dev` that has no sandbox.
 #[derive(Debug)]
 pub(in crate::app::cli) struct BypassGuard {
     reports: PathBuf,
 }
 
-impl BypassGuard {
-    /// Replaces the bot's tokens with the simulator's. Returns its supervisor and its guard.
-    pub(in crate::app::cli) fn around(
-        mut command: BotCommand,
+impl BotCommand {
+    /// Replaces the bot's tokens with the simulator's.
+    pub(in crate::app::cli) fn with_false_token(
+        mut self,
         token: &Token,
-    ) -> Result<(Supervisor, Self), CommandFailure> {
-        let (own, reports) = (Environment::of_process(), command.reports.path().to_owned());
-        // If this folder exists, each process reports there that it has loaded the scripts.
-        fs::create_dir(reports.join("loaded")).map_err(|error| not_started(&error))?;
+    ) -> Result<Self, CommandFailure> {
+        let own = Environment::of_process();
         for name in dot_env::names_of_tokens(Path::new("."), &own) {
-            command = command.with_variable(&name, token.expose());
+            self = self.with_variable(&name, token.expose());
         }
         if own.raw("DISCORD_TOKEN_FILE").is_some() {
-            let file = reports.join("simulated-token");
+            let file = self.reports.path().join("simulated-token");
             fs::write(&file, token.expose()).map_err(|error| not_started(&error))?;
-            command = command.with_variable("DISCORD_TOKEN_FILE", &file.to_string_lossy());
+            self = self.with_variable("DISCORD_TOKEN_FILE", &file.to_string_lossy());
         }
-        let command = command.with_variable("DISCORD_TOKEN", token.expose());
-        Ok((Supervisor::new(command), Self { reports }))
+        Ok(self.with_variable("DISCORD_TOKEN", token.expose()))
+    }
+}
+
+impl BypassGuard {
+    pub(in crate::app::cli) fn of(command: &BotCommand) -> Result<Self, CommandFailure> {
+        let reports = command.reports.path().to_owned();
+        // If this folder exists, each process reports there that it has loaded the scripts.
+        fs::create_dir(reports.join("loaded")).map_err(|error| not_started(&error))?;
+        Ok(Self { reports })
     }
 }
 

@@ -12,13 +12,16 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setsid, test_kill_proce
 use url::Url;
 
 use super::{
-    BotCommand, alive, caught, failover, not_started, silence,
+    BotCommand, alive, caught, failover, not_started,
+    sandbox::SandboxFlags,
+    silence,
     supervise::{TerminalWatch, is_under_nohup},
 };
 use crate::app::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::app::node::free_port;
 use crate::app::supervisor::{NOT_FOUND, NOT_RUNNABLE, shell_status};
 use apolo_base::config::GATEWAY_URL_VARIABLE;
+use apolo_base::system;
 
 /// The signals that are passed on.
 const PASSED_ON: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
@@ -41,6 +44,8 @@ pub(in crate::app::cli) struct Arguments {
     /// Only ask a node to leave this default port, and print its new port
     #[arg(long, hide = true, value_name = "PORT", conflicts_with = "command")]
     free_port: Option<u16>,
+    #[command(flatten)]
+    sandbox: SandboxFlags,
     /// The bot's command, after --
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<OsString>,
@@ -76,13 +81,18 @@ fn gateway(text: &str) -> Result<String, String> {
 }
 
 pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { gateway, end_with, own_session, free_port: wanted, command } = arguments;
+    let Arguments { gateway, end_with, own_session, free_port: wanted, sandbox, command } =
+        arguments;
     if let Some(port) = wanted {
         return say(free_port(port).map_err(|_| CommandFailure::silent(1))?);
+    }
+    if let Some(folder) = &sandbox.keep_sandbox {
+        return system::sandbox::keep(folder).map_err(|error| not_started(&error));
     }
     if own_session {
         setsid().map_err(|error| not_started(&error.into()))?;
     }
+    sandbox.enter(&command)?;
     match end_with {
         Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
         None => crate::app::cli::wait_for(async {

@@ -9,6 +9,7 @@
 //! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `parts.rs` joins them
 //! from the folders `preload` and `sitecustomize`, which have a file for each job, and `scripts.rs` installs them.
 //! `silence.rs` says why a bot has not connected, and `bypass.rs` keeps a bot under `apolo dev` from Discord.
+//! `sandbox` keeps that bot from its real files.
 //! `failover.rs` stands between a bot and several nodes, and `alive.rs` tells a probe whether it hangs.
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
@@ -26,6 +27,7 @@ mod failover;
 pub(super) mod init;
 mod inspect;
 mod parts;
+pub(super) mod sandbox;
 mod scripts;
 mod silence;
 mod supervise;
@@ -52,6 +54,7 @@ use super::CommandFailure;
 use apolo_base::config::{Environment, GATEWAY_URL_VARIABLE};
 use apolo_base::system::processes::own_program_link;
 use commits::StartCommits;
+use sandbox::SandboxEntry;
 use scripts::Scripts;
 use supervise::RunningReports;
 
@@ -70,6 +73,7 @@ pub(super) struct BotCommand {
     /// This program. Its path is read early, because an update may replace the file.
     apolo: PathBuf,
     variables: Vec<(String, OsString)>,
+    pub(super) sandbox: Option<SandboxEntry>,
 }
 
 impl BotCommand {
@@ -102,6 +106,7 @@ impl BotCommand {
             commits: StartCommits::default(),
             apolo,
             variables,
+            sandbox: None,
         })
     }
 
@@ -140,7 +145,8 @@ impl BotCommand {
             process = Command::new("/bin/sh");
             process.args(["-c", r#"trap '' HUP; exec "$@""#, "sh"]).arg(apolo);
         }
-        process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags).arg("--");
+        process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags);
+        process.args(self.sandbox.iter().flat_map(SandboxEntry::flags)).arg("--");
         process.env("APOLO_EXECUTABLE", apolo);
         if folder.is_absolute() {
             process.current_dir(folder);

@@ -116,6 +116,7 @@ impl Supervision {
             info!("deploying a new process of the bot");
         }
         self.has_run = true;
+        self.supervisor.launcher.note_deploy();
         if let Some(node) = &self.supervisor.node {
             node.connections.note_deploy(self.options.shard, Instant::now());
         }

@@ -32,6 +32,7 @@ use super::{
     picture::DrawnLines,
     poll::{PolledNodes, poll, until_guilds_are_copied},
     reshard_command,
+    sandbox::Sandbox,
     verdict::of_live_shards,
 };
 use crate::app::cli::launch::bypass::{BypassGuard, guarded};
@@ -94,6 +95,7 @@ pub(super) async fn run(
     arguments: &Arguments,
     simulator: Simulator,
     panel: Panel,
+    mut sandbox: Option<&mut Sandbox>,
 ) -> Result<(), CommandFailure> {
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
@@ -118,10 +120,18 @@ pub(super) async fn run(
     panel.introduce()?;
     say(format_args!("dashboard  http://{}/", children[0].addr))?;
     let balancer = open_gateway(&config, &children, seen.clone(), arguments).await?;
-    let own_bot = arguments.bot(balancer.as_ref().map(|(address, _)| *address))?;
-    let own_bot = own_bot.map(|(bot, guard)| (bot.with_stop_signal(&config), guard));
+    let gateway = balancer.as_ref().map(|(address, _)| *address);
+    if let Some(sandbox) = &mut sandbox {
+        let of_nodes = children.iter().flat_map(|child| [child.addr, child.bots]);
+        sandbox.allow(of_nodes.chain(gateway).chain([simulator.addr()]).collect())?;
+    }
+    let (own_bot, guard) = arguments.bot(gateway, sandbox.as_deref())?;
+    let own_bot = own_bot.map(|bot| bot.with_stop_signal(&config));
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
+    if own_bot.is_some() {
+        arguments.sandbox.introduce()?;
+    }
     if let Some(log) = log {
         say(format_args!("log        {}", log.display()))?;
     }
@@ -156,7 +166,7 @@ pub(super) async fn run(
     };
     // The nodes are dropped with this future, which ends their processes.
     tokio::select! {
-        result = live(run, arguments, own_bot.unzip(), &stop) => result,
+        result = live(run, arguments, (own_bot, guard), &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
 }

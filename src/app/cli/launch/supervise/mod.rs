@@ -71,6 +71,12 @@ impl Launcher for BotCommand {
         Ok(Box::new(group))
     }
 
+    fn note_deploy(&self) {
+        if let Some(sandbox) = &self.sandbox {
+            sandbox.forget_changes();
+        }
+    }
+
     fn command(&self) -> Option<Vec<u8>> {
         Some(self.words.join(OsStr::new("\0")).into_encoded_bytes())
     }
