@@ -3,9 +3,11 @@
 import asyncio
 import json
 import os
+import pickle
 import signal
 import socket
 import sqlite3
+import subprocess
 import threading
 import time
 from collections.abc import Callable
@@ -14,9 +16,8 @@ from pathlib import Path
 STORAGE = os.environ["STORAGE"]
 COINS = Path(os.environ["COINS"])
 POISON = Path(os.environ["POISON"])
-HAS_TIMER = STORAGE in ("Timer", "TimerAndExit")
-SAVES_AT_EXIT = STORAGE in ("TimerAndExit", "OnlyAtExit")
 SAVE_EVERY = 2
+INTEREST_EVERY = 0.5
 # apolo takes memory that a bot needs in its first 30 s for no leak.
 LEAKS_AFTER = 37
 LEAK_BYTES = 400 << 20
@@ -29,23 +30,19 @@ def report(line: str) -> None:
     os.write(1, f"{line}\n".encode())
 
 
-def open_json() -> Callable[[], None]:
+def open_file() -> Callable[[], None]:
     coins: set[str] = set()
     try:
         if COINS.exists():
-            coins.update(json.loads(COINS.read_text()))
-    except ValueError as error:
+            coins.update((pickle if STORAGE == "Pickle" else json).loads(COINS.read_bytes()))
+    except (ValueError, EOFError, pickle.UnpicklingError) as error:
         report(f"torn {COINS}: {error}")
 
     def write() -> None:
         coins.update(unsaved)
-        target = f"{COINS}.{os.getpid()}.tmp" if STORAGE == "Rename" else COINS
-        with open(target, "w") as file:
-            json.dump(sorted(coins), file)
-        if target != COINS:
-            os.replace(target, COINS)
+        COINS.write_bytes(pickle.dumps(coins) if STORAGE == "Pickle" else json.dumps(sorted(coins)).encode())
 
-    if int(Path("version").read_text()) >= float(os.environ.get("SAVES_AT_START_FROM", "inf")):
+    if STORAGE == "AlsoAtStart":
         # aiofiles writes in a thread too.
         threading.Thread(target=write).start()
     return write
@@ -53,19 +50,44 @@ def open_json() -> Callable[[], None]:
 
 def open_sqlite() -> Callable[[], None]:
     database = sqlite3.connect(COINS, isolation_level=None, timeout=60)
-    database.execute("CREATE TABLE IF NOT EXISTS coins (id TEXT PRIMARY KEY)")
-    if STORAGE == "SqliteWal":
-        database.execute("PRAGMA journal_mode = WAL")
 
     def write() -> None:
-        database.executemany("INSERT OR IGNORE INTO coins VALUES (?)", [(coin,) for coin in unsaved])
+        database.executemany("INSERT INTO coins VALUES (?)", [(coin,) for coin in unsaved])
 
     return write
 
 
-write = open_sqlite() if STORAGE.startswith("Sqlite") else open_json()
-if "WEB_PORT" in os.environ:
-    server = socket.create_server(("", int(os.environ["WEB_PORT"])))
+def open_sqlite_row() -> Callable[[], None]:
+    database = sqlite3.connect(COINS, isolation_level=None, timeout=60)
+    coins = json.loads(database.execute("SELECT coins FROM bank").fetchone()[0])
+
+    def write() -> None:
+        coins.extend(unsaved)
+        database.execute("UPDATE bank SET coins = ?", [json.dumps(coins)])
+
+    return write
+
+
+def open_postgres() -> Callable[[], None]:
+    def run(sql: str) -> None:
+        subprocess.run(["psql", "-h", COINS, "-U", "postgres", "-qc", sql], check=True, capture_output=True)
+
+    def write() -> None:
+        for coin in unsaved:
+            run(f"INSERT INTO coins VALUES ('{coin}')")
+
+    run("CREATE TABLE IF NOT EXISTS coins (id TEXT PRIMARY KEY)")
+    return write
+
+
+def append() -> None:
+    with COINS.open("a") as file:
+        file.writelines(f"{coin}\n" for coin in unsaved)
+
+
+STORES = {"Sqlite": open_sqlite, "SqliteRow": open_sqlite_row, "Postgres": open_postgres, "Appended": lambda: append}
+write = STORES.get(STORAGE, open_file)()
+server = socket.create_server(("", int(os.environ["WEB_PORT"])))
 report(f"loaded {os.getpid()}")
 
 
@@ -81,10 +103,11 @@ def report_unsaved() -> None:
         report(f"unsaved {coin}")
 
 
-def end() -> None:
-    if SAVES_AT_EXIT:
-        save()
-    os._exit(0)
+def pay_interest(paid: int) -> None:
+    period = int(time.time() / INTEREST_EVERY)
+    if 0 < paid < period:
+        report(f"interest {period}")
+    asyncio.get_running_loop().call_later(INTEREST_EVERY / 10, pay_interest, max(paid, period))
 
 
 def block() -> None:
@@ -109,33 +132,47 @@ async def main() -> None:
     import discord
 
     loop = asyncio.get_running_loop()
-    # Without a handler, the signal could tear a save, as it could without apolo.
-    loop.add_signal_handler(signal.SIGTERM, end)
-    loop.add_signal_handler(signal.SIGUSR2, block)
     client = discord.Client(intents=discord.Intents(guilds=True, guild_messages=True, message_content=True))
+
+    async def set_commands(*commands: dict[str, str]) -> None:
+        await client.http.bulk_upsert_global_commands(client.application_id, list(commands))
+
+    async def end() -> None:
+        if STORAGE == "OnlyAtExit":
+            save()
+        if client.is_ready():
+            await set_commands()
+        os._exit(0)
+
+    # Without a handler, the signal could tear a save, as it could without apolo.
+    loop.add_signal_handler(signal.SIGTERM, lambda: loop.create_task(end()))
+    loop.add_signal_handler(signal.SIGUSR2, block)
+    pay_interest(0)
 
     def save_by_timer() -> None:
         if unsaved:
             save()
         loop.call_later(SAVE_EVERY, save_by_timer)
 
-    if HAS_TIMER:
+    if STORAGE == "Timer":
         save_by_timer()
 
     @client.event
     async def on_ready() -> None:
         leaks_at = time.monotonic() + LEAKS_AFTER
         loop.add_signal_handler(signal.SIGHUP, loop.call_at, leaks_at, lambda: leaked.append(b"1" * LEAK_BYTES))
+        await set_commands({"name": "coins", "description": "Counts your coins"})
         report(f"ready {os.getpid()}")
 
     @client.event
     async def on_message(message: discord.Message) -> None:
         if message.author == client.user:
             return
-        crash_if_poisoned(str(message.id))
+        report(f"booked {message.id}")
         unsaved.add(str(message.id))
-        if not HAS_TIMER and not SAVES_AT_EXIT:
+        if STORAGE not in ("Timer", "OnlyAtExit"):
             save()
+        crash_if_poisoned(str(message.id))
         await message.channel.send("you have a coin")
         report(f"answered {message.id}")
 

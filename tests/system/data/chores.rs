@@ -6,17 +6,10 @@ use harness::{
     DEADLINE, holds_within, machines::Trouble, nodes::name, send_signal, until, until_within,
 };
 
-use super::{
-    case::{Chore, FirstSave, Storage},
-    limits::Limit,
-    rig::Rig,
-};
+use super::{case::Chore, rig::Rig};
 
 /// Neither language accepts this line.
 const SYNTAX_ERROR: &str = ")(\n";
-
-/// A node sees a save after about 4 s. A case goes on after this time even if it has not, and then shows the harm.
-const SEEN_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long the cluster gets to start the bot on a wrong machine.
 const MOVES_WITHIN: Duration = Duration::from_secs(6);
@@ -31,31 +24,16 @@ impl Rig {
             self.commit("");
             self.ship("", 0).await;
         }
-        match self.case.first_save {
-            FirstSave::BeforeChore => self.saves_and_is_seen().await,
-            FirstSave::DuringChore => self.start_users_after_loads(self.count("loaded") + 1),
-            FirstSave::AfterChore => {}
-        }
+        self.begins_to_earn().await;
         self.do_chore().await;
         self.is_whole().await;
-        self.start_users();
         self.earns_coins().await;
     }
 
-    /// Users begin to write, and the cluster learns of the bot's file.
-    pub(super) async fn saves_and_is_seen(&mut self) {
+    /// Users begin to write, and get their first coins.
+    pub(super) async fn begins_to_earn(&mut self) {
         self.start_users();
         self.earns_coins().await;
-        if self.case.nodes > 1 && self.case.storage != Storage::OnlyAtExit {
-            let other = (self.home + 1) % self.case.nodes;
-            let _ = holds_within(SEEN_WITHIN, async || self.knows_of_file(other).await).await;
-        }
-    }
-
-    /// Whether a node's status says that the bot stays because of its file.
-    async fn knows_of_file(&self, nth: usize) -> bool {
-        let stay = self.machines.copies(nth).await.unwrap_or_default().stay;
-        stay.is_some_and(|note| note.contains(self.case.file))
     }
 
     async fn do_chore(&mut self) {
@@ -91,7 +69,6 @@ impl Rig {
             Chore::Poison => {
                 let readies = self.count("ready");
                 fs::write(self.poison(), "").expect("a file");
-                self.start_users();
                 until("the bot crashes", async || self.count("poisoned") > 0).await;
                 until("the bot is back", async || self.count("ready") > readies).await;
             }
@@ -133,10 +110,6 @@ impl Rig {
 
     async fn drain_and_reboot(&mut self) {
         let (home, node) = (self.home, name(self.home));
-        let stops = Limit::heeded_in(self.case).any(|limit| limit == Limit::DrainBeforeFirstSave);
-        if stops {
-            self.apolo(home, "apolo stop", 0).await;
-        }
         self.apolo(home, &format!("apolo drain {node}"), 0).await;
         self.leave_time_to_move().await;
         self.machines.stop(home, "TERM").await;
@@ -145,9 +118,6 @@ impl Rig {
         let is_back = async || self.machines.nodes.view(home).await.is_some_and(|view| view.lease);
         until("the node is back", is_back).await;
         self.apolo(home, &format!("apolo undrain {node}"), 0).await;
-        if stops {
-            self.apolo(home, &format!("apolo start --on {node}"), 0).await;
-        }
     }
 
     /// Switches the bot's first machine off, and waits until the others count it as lost.

@@ -16,14 +16,13 @@ async fn start_on_moves_a_bot_that_is_stopped_or_has_lost_its_machine() {
     let Some(mut rig) = Rig::new(CASE).await else { return };
     // Without the command, the cluster would choose the next machine by name.
     let [first, third, second] = [0, 1, 2].map(|step| (rig.home + step) % 3);
-    rig.saves_and_is_seen().await;
+    rig.begins_to_earn().await;
 
     rig.apolo(third, "apolo stop", 0).await;
     fs::copy(rig.file(first), rig.file(second)).unwrap();
     rig.apolo(third, &format!("apolo start --on {}", name(second)), 0).await;
     rig.home = second;
-    assert_stays_when_its_old_node_returns(&mut rig, first, async |rig| rig.restart(first).await)
-        .await;
+    assert_stays_when_its_old_node_returns(&mut rig, async |rig| rig.restart(first).await).await;
 
     rig.power_off().await;
     // The owner has a backup.
@@ -32,7 +31,7 @@ async fn start_on_moves_a_bot_that_is_stopped_or_has_lost_its_machine() {
     assert!(said(&status).contains("apolo start --on"), "{}", said(&status));
     let start = rig.apolo(first, &format!("apolo start --on {}", name(third)), 0).await;
     assert!(start.contains("may run"), "{start}");
-    assert_stays_when_its_old_node_returns(&mut rig, second, async |rig| {
+    assert_stays_when_its_old_node_returns(&mut rig, async |rig| {
         rig.power_on().await;
         rig.home = third;
     })
@@ -43,7 +42,6 @@ async fn start_on_moves_a_bot_that_is_stopped_or_has_lost_its_machine() {
 
 async fn assert_stays_when_its_old_node_returns(
     rig: &mut Rig,
-    old: usize,
     returns: impl AsyncFnOnce(&mut Rig),
 ) {
     rig.earns_coins().await;

@@ -12,47 +12,57 @@ pub(super) fn earlier_coins() -> Vec<String> {
     (0..500).map(|nth| format!("earlier-{nth}")).collect()
 }
 
+/// The statements that create a table with those coins.
+pub(super) fn earlier_table() -> String {
+    let rows = earlier_coins().join("'), ('");
+    format!("CREATE TABLE coins (id TEXT PRIMARY KEY); INSERT INTO coins VALUES ('{rows}')")
+}
+
 pub(super) fn create(file: &Path, storage: Storage) {
+    const RUN_SQL: &str = "sqlite3.connect(file).executescript(text).connection.close()";
     fs::create_dir_all(file.parent().expect("a folder")).expect("a folder");
-    if storage.is_sqlite() {
-        let mode = if storage == Storage::SqliteWal { "WAL" } else { "DELETE" };
-        let statements = [
-            &format!("PRAGMA journal_mode = {mode}"),
-            "CREATE TABLE coins (id TEXT PRIMARY KEY)",
-            &format!("INSERT INTO coins VALUES ('{}')", earlier_coins().join("'), ('")),
-        ];
-        query(file, &statements).expect("a new database");
-    } else {
-        fs::write(file, serde_json::json!(earlier_coins()).to_string()).expect("a file");
-    }
+    let json = serde_json::json!(earlier_coins()).to_string();
+    let (script, text) = match storage {
+        Storage::Sqlite => (RUN_SQL, format!("PRAGMA journal_mode = WAL; {}", earlier_table())),
+        Storage::SqliteRow => (RUN_SQL, format!("CREATE TABLE bank AS SELECT '{json}' AS coins")),
+        Storage::Pickle => ("file.write_bytes(pickle.dumps(json.loads(text)))", json),
+        Storage::Appended => {
+            return fs::write(file, earlier_coins().join("\n") + "\n").expect("a file");
+        }
+        _ => return fs::write(file, json).expect("a file"),
+    };
+    python(script, file, &text).expect("a new file");
 }
 
 /// The coins in the file, or why it is torn. A missing file has none.
 pub(super) fn read(file: &Path, storage: Storage) -> Result<BTreeSet<String>, String> {
+    const QUERY: &str = "database = sqlite3.connect(file)
+(verdict,) = database.execute('PRAGMA integrity_check').fetchone()
+assert verdict == 'ok', verdict
+print(*(coin for (coin,) in database.execute(text)))";
     if !file.exists() {
         return Ok(BTreeSet::new());
     }
-    if !storage.is_sqlite() {
-        let text = fs::read(file).expect("a file");
-        return serde_json::from_slice(&text).map_err(|error| error.to_string());
-    }
-    let answer = query(file, &["PRAGMA integrity_check", "SELECT id FROM coins"])?;
-    match answer.strip_prefix("ok") {
-        Some(coins) => Ok(coins.split_whitespace().map(str::to_owned).collect()),
-        None => Err(answer),
-    }
+    let words = match storage {
+        Storage::Sqlite => python(QUERY, file, "SELECT id FROM coins")?,
+        Storage::SqliteRow => python(QUERY, file, "SELECT value FROM bank, json_each(coins)")?,
+        Storage::Pickle => python("print(*pickle.loads(file.read_bytes()))", file, "")?,
+        Storage::Appended => fs::read_to_string(file).expect("a file"),
+        _ => {
+            let text = fs::read(file).expect("a file");
+            return serde_json::from_slice(&text).map_err(|error| error.to_string());
+        }
+    };
+    Ok(words.split_whitespace().map(str::to_owned).collect())
 }
 
-/// Runs SQL statements, and returns their rows.
-fn query(file: &Path, statements: &[&str]) -> Result<String, String> {
-    const SCRIPT: &str = "import sqlite3, sys
-database = sqlite3.connect(sys.argv[1], isolation_level=None)
-for statement in sys.argv[2:]:
-    for row in database.execute(statement):
-        print(*row)
-database.close()";
+/// Runs a script that has the variables `file` and `text`, and returns its output.
+fn python(script: &str, file: &Path, text: &str) -> Result<String, String> {
+    const START: &str = "import json, pathlib, pickle, sqlite3, sys
+file = pathlib.Path(sys.argv[1])
+text = sys.argv[2]";
     let mut python = Command::new(place(".venv/bin/python"));
-    let output =
-        python.args(["-c", SCRIPT]).arg(file).args(statements).output().expect("it is installed");
+    python.args(["-c", &format!("{START}\n{script}")]).arg(file).arg(text);
+    let output = python.output().expect("it is installed");
     if output.status.success() { Ok(said(&output)) } else { Err(said(&output)) }
 }

@@ -1,9 +1,10 @@
-//! A bot keeps its data through every chore. It saves a coin for each message that it answers, must keep the coins that it
-//! would keep alone, and no file may be torn.
+//! With no setting, a bot keeps its data through every chore, and does nothing twice.
 //!
-//! `case` generates the cases, and `limits` names those that need a setting. `rig` sets up the machines and judges the
-//! bot's `file`, and `chores` plays a case. The bots are in `tests/libraries/data`. `commands` tests what the owner reads,
-//! and `apolo start --on`.
+//! Each bot saves a coin for each message that it answers, and must keep the coins that it would keep alone. It also has a
+//! web port, pays interest by a timer, and deletes its slash commands when it ends.
+//!
+//! `case` has the cases. `rig` sets up the machines, `chores` plays a case, and `verdict` judges the coins in the bot's
+//! `file` or in `postgres`. The bots are in `tests/libraries/data`. `commands` tests `apolo start --on`.
 //!
 //! `TRIAL_CASES` chooses cases of the long test by words of their names, as in `Drain+3,Timer+Python`. `TRIAL_AT_ONCE` says how
 //! many run at once.
@@ -12,21 +13,20 @@ mod case;
 mod chores;
 mod commands;
 mod file;
-mod limits;
+mod postgres;
 mod rig;
+mod verdict;
 
 use std::{
-    env, fs,
+    env,
     io::{Write as _, stderr},
 };
 
 use futures_util::{StreamExt as _, stream};
-use harness::manual::root;
 use tokio::{process::Command, time::Instant};
 
 use self::{
-    case::{Case, Chore, FirstSave, Language, Storage},
-    limits::Limit,
+    case::{Case, Chore, Language, Storage},
     rig::Rig,
 };
 
@@ -35,15 +35,7 @@ const AT_ONCE: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sqlite_keeps_its_coins_when_each_node_restarts() {
-    check(Case {
-        storage: Storage::SqliteWal,
-        file: "coins.db",
-        language: Language::Python,
-        chore: Chore::Restarts,
-        nodes: 3,
-        ..Case::PLAIN
-    })
-    .await;
+    check(Case::new(Storage::Sqlite, Chore::Restarts, Language::Python, 3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,14 +44,13 @@ async fn json_keeps_its_coins_when_a_syntax_error_is_shipped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deploy_tears_no_file_that_new_code_saves_before_it_listens() {
-    let storage = Storage::AlsoAtStart;
-    check(Case { storage, has_port: true, first_save: FirstSave::AfterChore, ..Case::PLAIN }).await;
+async fn a_deploy_keeps_the_coins_of_a_bot_that_saves_only_at_its_exit() {
+    check(Case { storage: Storage::OnlyAtExit, ..Case::PLAIN }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deploy_keeps_a_file_with_temp_in_its_name() {
-    check(Case { storage: Storage::TimerAndExit, file: "temp_bans.json", ..Case::PLAIN }).await;
+async fn a_handler_that_books_a_payment_and_then_throws_books_it_once() {
+    check(Case { chore: Chore::Poison, ..Case::PLAIN }).await;
 }
 
 /// Each case needs a network of its own, so this test starts itself once for each.
@@ -94,48 +85,20 @@ async fn the_bot_keeps_its_coins_in_every_case() {
     assert!(failed.is_empty(), "these cases have failed:\n{}", failed.join("\n"));
 }
 
-#[test]
-fn the_guarantees_name_each_limit_with_its_remedy() {
-    let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("a file");
-    let section =
-        page.split("\n## ").find(|text| text.starts_with("Not promised")).expect("it is there");
-    let items: Vec<_> = section
-        .split("\n- ")
-        .map(|item| item.split_whitespace().collect::<Vec<_>>().join(" "))
-        .collect();
-
-    for limit in Limit::ALL {
-        let words = limit.documented_as();
-        let is_named = items.iter().any(|item| words.iter().all(|words| item.contains(words)));
-        assert!(is_named, "no item of \"Not promised\" has {words:?}");
-        assert!(limit.applies_to(limit.example()), "{limit:?}");
-    }
-}
-
 async fn check(case: Case) {
     let began = Instant::now();
     let Some(mut rig) = Rig::new(case).await else { return };
 
     Box::pin(rig.play()).await;
 
-    let result = rig.stop_and_judge().await;
-    let (seconds, limits) = (began.elapsed().as_secs(), Limit::heeded_in(case).collect::<Vec<_>>());
-    let _ = writeln!(stderr(), "{case}: {result:?} in {seconds} s, heeding {limits:?}");
-    assert_eq!(result.is_err(), case.ignores_limits, "{case}: {result:?}");
+    let result = rig.judge_after_chore().await;
+    let _ = writeln!(stderr(), "{case}: {result:?} in {} s", began.elapsed().as_secs());
+    assert!(result.is_ok(), "{case}: {result:?}");
 }
 
 /// The case with this name, or all cases that have the words of one alternative.
 fn choose(wanted: &str) -> Vec<Case> {
-    let mut cases = Case::all_pairs();
-    for limit in Limit::ALL {
-        cases.extend([limit.example(), Case { ignores_limits: false, ..limit.example() }]);
-    }
-    cases.push(Case {
-        storage: Storage::OnlyAtExit,
-        chore: Chore::Restarts,
-        nodes: 3,
-        ..Case::PLAIN
-    });
+    let mut cases = Case::all();
     if let Some(case) = cases.iter().find(|case| case.to_string() == wanted) {
         return vec![*case];
     }

@@ -1,7 +1,6 @@
 //! One machine or three, each with a git clone of a case's bot, and the bot's users.
 
 use std::{
-    collections::BTreeSet,
     env,
     fs::{self, File},
     io::Write as _,
@@ -17,21 +16,27 @@ use harness::{
     DEADLINE,
     discord::happen,
     machines::{Library, Machines},
-    nodes::PATIENT,
+    manual::root,
+    nodes::{PATIENT, name},
     said, until,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    case::{Case, Chore, FirstSave, Language, Storage},
-    file,
-    limits::Limit,
+    case::{Case, Chore, Language, Storage},
+    file, postgres,
 };
 use crate::libraries::bot::place;
 
 const WRITE_EVERY: Duration = Duration::from_millis(250);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Builds the bot in Go, with the packages of Debian.
+const GO_BUILD: &str = "GO111MODULE=off GOPATH=/usr/share/gocode go build -o ../bot-in-go bot.go";
+const GO_WEBSOCKET: &str = "/usr/share/gocode/src/github.com/gorilla/websocket";
 
 /// Runs the command of `apolo ship` as a login would. The machines share one file system.
 const SSH: &str = r#"#!/bin/sh
@@ -42,44 +47,47 @@ exec ip netns exec "$2" env HOME="${0%/*}" SHELL=/bin/sh sh -c "$3"
 pub(super) struct Rig {
     pub(super) case: Case,
     pub(super) machines: Machines,
-    /// The machine on which the bot has started. Only this one has its file.
+    /// The machine on which the owner starts the bot. Only this one has its coins.
     pub(super) home: usize,
     /// The owner's repository. It also has the programs for `apolo ship`.
     origin: PathBuf,
     version: u32,
     users: Option<AbortOnDropHandle<()>>,
+    /// The ids of their messages.
+    pub(super) written: watch::Sender<Vec<String>>,
 }
 
 impl Rig {
     /// The bot is ready, and has had no message yet. With `None`, the test has nothing more to do.
     pub(super) async fn new(case: Case) -> Option<Self> {
-        let library = match case.language {
-            Language::Node => Library::DiscordJs,
-            Language::Python => Library::DiscordPy,
-        };
-        // Python reads the database for the test.
-        if case.storage.is_sqlite() && !skips::installs("pip", "tests/libraries") {
+        if !has_tools(case) {
             return None;
         }
-        let needs_driver = case.storage.is_sqlite() && case.language == Language::Node;
-        if needs_driver && !skips::installs("npm", "tests/libraries/data") {
-            return None;
-        }
+        let is_python = case.language == Language::Python;
+        let library = if is_python { Library::DiscordPy } else { Library::DiscordJs };
         let machines = Machines::with_discord(library, |options| {
             options.guilds = 10;
             options.recommended_shards = ShardTotal::ONE;
         })
         .await?;
         let origin = machines.folder(0).with_file_name("origin");
-        let mut rig = Self { case, machines, home: 0, origin, version: 0, users: None };
+        // Not the first by name, which a cluster might choose by itself.
+        let home = usize::from(case.nodes > 1);
+        let written = watch::Sender::default();
+        let mut rig = Self { case, machines, home, origin, version: 0, users: None, written };
         rig.install();
+        rig.store_earlier_coins();
         rig.configure();
         (0..case.nodes).for_each(|nth| rig.start_node(nth));
-        rig.is_whole().await;
-        rig.home = rig.place().await;
-        for nth in (0..case.nodes).filter(|nth| *nth != rig.home) {
-            fs::remove_file(rig.file(nth)).expect("a file");
+        if case.nodes > 1 {
+            let waits = async || {
+                let copies = rig.machines.copies(0).await.unwrap_or_default();
+                copies.hosts.len() == case.nodes && copies.start_obstacle.is_some()
+            };
+            until("the bot waits for its home", waits).await;
+            rig.apolo(0, &format!("apolo start --on {}", name(home)), 0).await;
         }
+        rig.is_whole().await;
         Some(rig)
     }
 
@@ -96,38 +104,42 @@ impl Rig {
             let clone =
                 "git init -q; git remote add origin ../origin; git fetch -q; git checkout -q main";
             sh(&self.machines.folder(nth), clone);
-            // Any machine may get the bot.
-            file::create(&self.file(nth), self.case.storage);
+        }
+        if self.case.language == Language::Go {
+            sh(&self.origin, GO_BUILD);
+        }
+    }
+
+    fn store_earlier_coins(&self) {
+        if self.case.storage == Storage::Postgres {
+            postgres::start(self.home);
+            postgres::query(self.home, &file::earlier_table());
+        } else {
+            file::create(&self.file(self.home), self.case.storage);
         }
     }
 
     fn configure(&mut self) {
-        let (case, poison) = (self.case, self.poison());
+        let poison = self.poison();
         let nodes = &mut self.machines.nodes;
-        nodes.set("STORAGE", format!("{:?}", case.storage));
-        nodes.set("COINS", case.file);
+        nodes.set("STORAGE", format!("{:?}", self.case.storage));
+        nodes.set("COINS", self.case.file);
         nodes.set("POISON", poison.display());
-        if case.has_port {
-            nodes.set("WEB_PORT", 8080);
+        nodes.set("WEB_PORT", 8080);
+        // The tests share few processors. No setting says anything about the bot's data.
+        nodes.settings = vec![PATIENT.to_owned()];
+        if self.case.chore == Chore::Renewal {
+            nodes.settings.push("--bot-memory=300MiB".to_owned());
         }
-        if case.storage == Storage::AlsoAtStart {
-            // Otherwise the first start would be the first save in every case.
-            nodes.set(
-                "SAVES_AT_START_FROM",
-                if case.first_save == FirstSave::BeforeChore { 1 } else { 2 },
-            );
-        }
-        let mut settings = vec![PATIENT];
-        settings.extend(Limit::heeded_in(case).map(Limit::flags));
-        if case.chore == Chore::Renewal {
-            settings.push("--bot-memory 300MiB");
-        }
-        settings.push(match case.language {
+        let bun = root().join("tests/frameworks/runtimes/node_modules/.bin/bun");
+        let command = match self.case.language {
             Language::Node => "-- node bot.mjs",
             Language::Python => "-- .venv/bin/python bot.py",
-        });
-        nodes.settings = settings.join(" ").split(' ').map(str::to_owned).collect();
-        if case.nodes > 1 {
+            Language::Bun => &format!("-- {} bot.mjs", bun.display()),
+            Language::Go => "-- ../bot-in-go",
+        };
+        nodes.settings.extend(command.split(' ').map(str::to_owned));
+        if self.case.nodes > 1 {
             self.machines.succeed(0, "apolo ca create --ca-dir ca");
             self.machines.share_ca();
         }
@@ -145,10 +157,7 @@ impl Rig {
     /// Commits the next version of the bot, with this line at its end.
     pub(super) fn commit(&mut self, line: &str) {
         self.version += 1;
-        let script = match self.case.language {
-            Language::Node => "bot.mjs",
-            Language::Python => "bot.py",
-        };
+        let script = self.case.language.script();
         let code = fs::read_to_string(place("data").join(script)).expect("a file");
         fs::write(self.origin.join(script), code + line).expect("a file");
         let commit =
@@ -165,6 +174,9 @@ impl Rig {
     }
 
     pub(super) fn start_node(&mut self, nth: usize) {
+        if self.case.storage == Storage::Postgres {
+            postgres::start(nth);
+        }
         if self.case.nodes == 1 {
             let line = format!("apolo run {}", self.machines.nodes.settings.join(" "));
             self.machines.start(nth, &line);
@@ -191,21 +203,13 @@ impl Rig {
 
     /// Users write from now on.
     pub(super) fn start_users(&mut self) {
-        self.start_users_after_loads(0);
-    }
-
-    /// Users write as soon as so many processes of the bot have read its file.
-    pub(super) fn start_users_after_loads(&mut self, loads: usize) {
-        let nodes = &self.machines.nodes;
-        let (discord, guilds) = (Arc::clone(&nodes.discord), nodes.guilds());
-        let logs: Vec<_> = (0..self.case.nodes).map(|nth| nodes.file(nth, "log")).collect();
+        let discord = Arc::clone(&self.machines.nodes.discord);
+        let guilds = self.machines.nodes.guilds();
+        let written = self.written.clone();
         self.users = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            // If the chore starts no process, the test replaces this task afterwards.
-            while logs.iter().map(|log| loads_in(log)).sum::<usize>() < loads {
-                sleep(LOOK_EVERY).await;
-            }
             for guild in guilds.into_iter().cycle() {
-                happen(&discord, guild, EventKind::MessageCreate);
+                written
+                    .send_modify(|ids| ids.push(happen(&discord, guild, EventKind::MessageCreate)));
                 sleep(WRITE_EVERY).await;
             }
         })));
@@ -254,55 +258,28 @@ impl Rig {
             until("the bot saves", async || self.count("saved") > saved).await;
         }
     }
-
-    /// Stops the bot, and compares its file with what it would have kept alone. Returns the number of those coins, or the harm.
-    pub(super) async fn stop_and_judge(&mut self) -> Result<usize, String> {
-        let place = self.place().await;
-        self.stop_users();
-        self.apolo(place, "apolo stop", 0).await;
-
-        if let Some(torn) = self.reported("torn").first() {
-            return Err(format!("the bot has read a torn {torn}"));
-        }
-        let read = |nth| {
-            let file = self.file(nth);
-            file::read(&file, self.case.storage)
-                .map_err(|error| format!("{} is torn: {error}", file.display()))
-        };
-        let files: Vec<_> = (0..self.case.nodes).map(read).collect::<Result<_, _>>()?;
-        let due = self.coins_kept_alone();
-        let lost: Vec<_> = due.difference(&files[place]).collect();
-        match lost.first() {
-            None => Ok(due.len()),
-            Some(first) => Err(format!(
-                "{} lacks {} of {} coins, such as {first}; the bot had started in {}",
-                self.file(place).display(),
-                lost.len(),
-                due.len(),
-                self.machines.folder(self.home).display(),
-            )),
-        }
-    }
-
-    /// Alone, the bot keeps what it has saved. It keeps all that it has answered too, except what it has not saved at a crash,
-    /// or at any end if it has only a timer.
-    fn coins_kept_alone(&self) -> BTreeSet<String> {
-        let mut coins = BTreeSet::new();
-        if self.case.storage != Storage::Timer {
-            let unsaved = self.reported("unsaved");
-            coins.extend(
-                self.reported("answered").into_iter().filter(|coin| !unsaved.contains(coin)),
-            );
-        }
-        coins.extend(self.reported("saved"));
-        coins.extend(file::earlier_coins());
-        coins
-    }
 }
 
-fn loads_in(log: &Path) -> usize {
-    let text = fs::read_to_string(log).expect("a file");
-    text.lines().filter(|line| line.starts_with("loaded ")).count()
+/// Whether this machine has what a case needs besides the bot's library. If not, the test is skipped.
+fn has_tools(case: Case) -> bool {
+    let has_storage = match case.storage {
+        Storage::Postgres => postgres::programs().is_some(),
+        // Python reads the database for the test.
+        storage if storage.is_sqlite() && case.language == Language::Node => {
+            skips::installs("pip", "tests/libraries")
+                && skips::installs("npm", "tests/libraries/data")
+        }
+        _ => true,
+    };
+    let has_language = match case.language {
+        Language::Bun => skips::installs("npm", "tests/frameworks/runtimes"),
+        Language::Go if !Path::new(GO_WEBSOCKET).exists() => {
+            skips::skip("golang-go and golang-github-gorilla-websocket-dev are not installed");
+            false
+        }
+        _ => true,
+    };
+    has_storage && has_language
 }
 
 fn sh(folder: &Path, script: &str) {
