@@ -9,8 +9,8 @@ use super::{
     CopyOptions, Supervisor, deploy::DeployError, meter::measure, phase::Phase, requests::Requests,
     start_trial::StartTrial, task::Supervision,
 };
+use crate::app::node::DeployOptions;
 use apolo_consensus::state::copies::DeployNote;
-use apolo_ports::api::DeployOptions;
 
 /// Asks for a deploy.
 #[derive(Debug)]

@@ -12,10 +12,10 @@ use super::{
     handle::{DeployRequest, request_deploy},
     start_trial::StartVerdict,
 };
+use crate::app::node::DeployOptions;
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::{BotShard, CopyUsage, FolderSigns, whole_millis};
-use apolo_ports::api::DeployOptions;
 
 /// Each measurement reads all of `/proc`.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);

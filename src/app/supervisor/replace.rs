@@ -10,9 +10,8 @@ use tokio::{
 };
 
 use super::{SupervisedBot, Supervisor, copies::NOTES_MAX, deploy};
-use crate::app::node::{CopyHost, Replacement};
+use crate::app::node::{CopyHost, DeployOptions, Replacement};
 use apolo_consensus::state::{State, copies::CopyId};
-use apolo_ports::api::DeployOptions;
 
 impl Supervisor {
     /// Follows the requests for this copy. A newer one replaces one that is under way.
