@@ -1,6 +1,7 @@
 //! A process goes on after its successor has failed.
 
 use super::*;
+use crate::backlog::doubt::DoubtEnd;
 
 const LEAVE: &str = "GUILD_MEMBER_REMOVE";
 
@@ -86,7 +87,7 @@ fn the_guilds_come_anew_if_a_change_behind_a_waiting_event_is_superseded() {
 #[test]
 fn without_repeats_the_guilds_come_anew() {
     let mut rig = Rig::new();
-    rig.backlog.forbid_repeats(at(0));
+    rig.backlog.forbid_repeats(DoubtEnd::AtStart);
     rig.backlog.note_replay(at(0));
     let mut rig = handed_over(rig);
 
