@@ -142,7 +142,8 @@ async fn code_that_exits_is_taken_back_with_one_start_of_the_old_code() {
 #[ignore = "long"]
 async fn code_that_blocks_its_event_loop_is_taken_back_soon() {
     let Some(mut machine) = OneMachine::new(&[]).await else { return };
-    machine.commit("Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);");
+    let blocks = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)";
+    machine.commit(&format!("client.once('clientReady', () => {blocks});"));
 
     for words in [&[][..], &["--stop"]] {
         let said = machine.fails(words, 1).await;

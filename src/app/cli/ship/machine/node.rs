@@ -49,7 +49,7 @@ const MOVES_WITHIN: Duration = Duration::from_secs(30);
 /// stay alive meanwhile.
 const TRIAL: Duration = Duration::from_secs(5);
 
-/// What a step of a deploy needs besides the new process's start: its trial, and the end of the old one.
+/// What a step of a deploy needs besides the new process's start: its trial, and the old one's last events.
 const TRIAL_AND_STOP: Duration = Duration::from_secs(20);
 
 pub(super) struct OwnNode {
@@ -349,8 +349,9 @@ impl OwnNode {
 
     /// How long the replacement of one process may take. `--timeout` limits only its start.
     async fn step_limit(&self, client: &ApiClient) -> Duration {
-        let stop_delay_ms = replace::copies(client).await.stop_delay_ms.unwrap_or(0);
-        self.limit + TRIAL_AND_STOP + Duration::from_millis(stop_delay_ms)
+        let copies = replace::copies(client).await;
+        let stop_ms = copies.stop_delay_ms.into_iter().chain(copies.stop_timeout_ms).sum();
+        self.limit + TRIAL_AND_STOP + Duration::from_millis(stop_ms)
     }
 
     fn too_slow(&self) -> String {
