@@ -27,16 +27,7 @@ impl Process {
         self.file.lock().versions = Some(WRITERS.lock().entry(key).or_default().len());
     }
 
-    /// Makes the first save of a process that has saved nothing so far.
-    pub(crate) fn begin_to_save(&self) {
-        self.habits.lock().saves_nothing = false;
-        self.save_file();
-    }
-
     pub(crate) fn save_file(&self) {
-        if self.habits.lock().saves_nothing {
-            return;
-        }
         let (key, mut file) = (self.file_key(), self.file.lock());
         let Some((key, versions)) = key.zip(file.versions) else { return };
         let mut all = WRITERS.lock();

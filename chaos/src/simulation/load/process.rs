@@ -52,8 +52,6 @@ pub(crate) struct Habits {
     pub(crate) leaks: u64,
     /// Whether it keeps a data file in memory.
     pub(crate) holds_file: bool,
-    /// Whether nothing has changed that data yet.
-    pub(crate) saves_nothing: bool,
     /// The time from SIGTERM to its end.
     pub(crate) cleanup: Duration,
     /// Whether it runs in a child, which is started again after a crash.
