@@ -65,7 +65,7 @@ fn both_faults_of_a_deploy_are_found_when_they_are_planted() {
 }
 
 #[test]
-fn a_bot_that_leaves_its_data_is_found_when_that_is_planted() {
+fn a_bot_that_leaves_its_home_is_found_when_that_is_planted() {
     let scenario = "stays_through_a_restart_of_each_node";
 
     let (status, said) =

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use apolo_base::config::Config;
 use apolo_base::model::{BootEpoch, Format, NodeId};
 use apolo_base::vital::vital;
 use apolo_consensus::lease::OwnLease;
@@ -30,21 +29,21 @@ const STALLED_FROM: Duration = Duration::from_secs(2);
 pub fn place_bot_copies(
     raft: &RaftHandle,
     lease: &OwnLease,
-    config: &Config,
-    boot: BootEpoch,
+    memory: HostMemory,
     exchange: impl Fn(Option<Duration>) -> HostNews + Send + 'static,
     stop: &CancellationToken,
 ) {
-    if !config.runs_bot {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(decline(raft.clone(), boot)));
-    }
-    let memory = HostMemory::new(config.hang_timeout, config.expect);
     let planning = plan(raft.clone(), lease.clone(), memory, exchange);
     let planning = stop.clone().run_until_cancelled_owned(planning);
     tokio::spawn(vital("the task that places the bot's copies", planning));
 }
 
-/// Says that this node lacks the bot's command, once another node has it and the bot needs its first home.
+/// Starts the task of a node without the bot's command, which says so once the bot needs its first home.
+pub fn decline_bot_copies(raft: &RaftHandle, boot: BootEpoch, stop: &CancellationToken) {
+    let declining = stop.clone().run_until_cancelled_owned(decline(raft.clone(), boot));
+    tokio::spawn(vital("the task that declines the bot's copies", declining));
+}
+
 async fn decline(raft: RaftHandle, boot: BootEpoch) {
     let is_asked = |state: &State| {
         state.format() >= Format::HOMES

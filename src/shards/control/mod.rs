@@ -35,7 +35,7 @@ pub use admin_request::fuzz;
 pub use admin_request::{AdminRefusal, AdminRequest, AdminResponse};
 pub use admin_server::{AdminError, AdminServer};
 pub use autopilot::VOTERS_MAX;
-pub use bot_copies::place_bot_copies;
+pub use bot_copies::{decline_bot_copies, place_bot_copies};
 pub use reports::report_pause;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -194,7 +194,7 @@ scenarios!(
 
     fn a_bot_that_never_moves_is_restarted_if_its_connection_stays_away(stage: &mut Stage) {
         stage.habits.has_manager = true;
-        let (run, bot, at) = stage.hosts(3, "--bot-moves never");
+        let (run, bot, at) = stage.hosts(3, "--bot-moves never --hang-timeout 60s");
         run.edit([at], |it| it.is_stuck = true);
 
         bot.crash();

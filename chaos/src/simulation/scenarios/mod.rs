@@ -141,7 +141,9 @@ impl Stage {
     /// `apolo join -- …` on three machines, or `apolo run -- …` on one. Also returns the bot, which works, and its machine.
     fn hosts(&mut self, count: usize, flags: &str) -> (&mut Run, &'static Process, usize) {
         let placement = if count == 1 { CopyPlacement::Here } else { CopyPlacement::Cluster(None) };
-        let run = self.start(count, BotKind::Supervised(placement), flags);
+        // A single node's bot can't move, and the permission would let the node end it when it hangs.
+        let stays = if count == 1 { "--bot-moves never" } else { "" };
+        let run = self.start(count, BotKind::Supervised(placement), &format!("{stays} {flags}"));
         let bot = run.only_process(30);
         (run, bot, bot.machine().expect("a node has started it"))
     }

@@ -55,6 +55,7 @@ use apolo_base::model::{ShardId, ShardTotal, Token};
 use apolo_base::telemetry::Metrics;
 use apolo_base::vital::vital;
 use apolo_consensus::cluster::Waiting;
+use apolo_consensus::placement::HostMemory;
 use apolo_consensus::promises::Voter;
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::Command;
@@ -381,14 +382,11 @@ impl Parts {
         health.start(member, &view, &self.config, self.startup_status.told(), &self.threads, stop);
         let signs = health.clone();
         let exchange = move |last_start| signs.exchange(last_start);
-        control::place_bot_copies(
-            &member.raft,
-            &member.lease,
-            &self.config,
-            member.boot,
-            exchange,
-            stop,
-        );
+        let memory = HostMemory::new(self.config.hang_timeout, self.config.expect);
+        control::place_bot_copies(&member.raft, &member.lease, memory, exchange, stop);
+        if !self.config.runs_bot {
+            control::decline_bot_copies(&member.raft, member.boot, stop);
+        }
         let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.

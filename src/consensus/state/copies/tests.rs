@@ -323,6 +323,7 @@ fn the_commands_and_the_state_of_version_14_keep_their_bytes() {
     hosts.apply(Command::RemoveNode { node: NodeId(2) });
     hosts.apply(Command::Recover { node: NodeId(1), gone: Vec::new() });
     bytes.extend(encode_state(&hosts.0));
+    bytes.extend(encode_command(&control(ControlCommand::Keep(2))));
 
     let forgotten = Home::Forgotten("node-4".to_owned());
     let each_kind = [Home::On(NodeId(1)), Home::Cleared, Home::Anywhere, forgotten, Home::New];
