@@ -259,7 +259,7 @@ pub(super) async fn last_lines(client: &ApiClient, row: &CopyRow) -> Option<Vec<
         last.iter().map(|line| DeployUpdate::Line(super::logs::shown(line, false))).collect();
     let has_words = |words: &&str| last.iter().any(|line| line.text.to_lowercase().contains(words));
     if CONFLICTS.iter().any(has_words) {
-        let advice = "if the bot can't run twice, use `--deploy stop-first`";
+        let advice = "if the bot can't run twice, it needs `--deploy stop-first`, the default";
         updates.push(DeployUpdate::Warning(advice.to_owned()));
     }
     Some(updates)

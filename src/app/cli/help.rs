@@ -20,7 +20,7 @@ const SETTING_GROUPS: [(&str, &str); 8] = [
     ("Waiting events", "repeats hold-commands hold-notes backlog-size backlog-time wait-for"),
     (
         "The bot's process",
-        "spares deploy bot-release restart stop-signal stop-delay bot-memory bot-moves hang-timeout",
+        "spares deploy bot-release restart stop-signal stop-timeout stop-delay bot-memory bot-moves hang-timeout",
     ),
     ("Discord", "discord-api intents presence rest-limit guild-state heartbeats"),
     ("The cluster", "peers discover expect voters profile format-max ca-dir join-token-file"),

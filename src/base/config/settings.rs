@@ -183,7 +183,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "hold-commands",
         env: &["APOLO_HOLD_COMMANDS"],
         placeholder: "TIME",
-        help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev uses 2min",
+        help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev --nodes uses 2min",
         expected: "none, or a time such as 2min, from 5s to 5min",
         default: None,
         scope: Scope::Node,
