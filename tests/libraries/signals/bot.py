@@ -22,6 +22,16 @@ def report(line: str) -> None:
     os.write(1, f"{line}\n".encode())
 
 
+def capture_signals() -> None:
+    """As uvicorn does: takes both signals, and raises each again for the handler that it has replaced."""
+
+    def pass_on(number: int, _frame: object) -> None:
+        signal.signal(number, replaced[number])
+        signal.raise_signal(number)
+
+    replaced = {number: signal.signal(number, pass_on) for number in (signal.SIGINT, signal.SIGTERM)}
+
+
 class Coins(commands.Cog):
     async def cog_unload(self) -> None:
         report("step unload")
@@ -36,6 +46,8 @@ class Bot(commands.Bot):
     async def on_ready(self) -> None:
         if "handles-sigterm" in HABITS:
             self.loop.add_signal_handler(signal.SIGTERM, self.terminate)
+        if "web-server" in HABITS:
+            capture_signals()
         report(f"ready {os.getpid()}")
 
     def terminate(self) -> None:

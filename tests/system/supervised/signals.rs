@@ -108,6 +108,39 @@ async fn behind_uv_run_a_cog_is_unloaded_once_with_or_without_a_handler_of_sigte
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_web_server_that_takes_both_signals_does_not_keep_a_python_bot_from_saving() {
+    if !has_discord_py() {
+        return;
+    }
+    let habits =
+        [("", &["unload", "saved"][..]), ("handles-sigterm", &["SIGTERM", "unload", "saved"])];
+    for (habit, expected) in habits {
+        let bot = with_bots().await;
+        let arguments = format!("-- .venv/bin/python bots/bot.py web-server {habit}");
+
+        let steps = steps_of_end(&bot, &arguments, Signal::TERM).await;
+
+        assert_eq!(steps, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parent_that_never_logs_in_and_saves_at_sigint_gets_that_signal() {
+    const PARENT: &str = r#"
+        require("node:child_process").fork("bots/bot.mjs");
+        process.on("SIGINT", () => (console.log("step parent saved"), process.exit()));"#;
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+    bot.write("parent.cjs", PARENT);
+
+    let steps = steps_of_end(&bot, "-- node parent.cjs", Signal::TERM).await;
+
+    assert_eq!(steps, ["parent saved"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_python_bot_saves_and_ends_in_time_despite_its_keep_alive_thread() {
     if !has_discord_py() {
         return;

@@ -16,6 +16,7 @@ from .hikari import adapt_hikari, watch_started_event
 from .ports import follow_ports
 from .redirect import redirect
 from .reports import alive_at, report
+from .signals import follow_signal_handlers
 from .wrappers import AdaptOnImport, before
 
 TYPE_CHECKING = False
@@ -41,6 +42,7 @@ def adapt() -> None:
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
     os.register_at_fork(after_in_child=alive_at.clear)
+    follow_signal_handlers()
     pass_on_to_children()
     if BOT_SHARD:
         mark_first_process()

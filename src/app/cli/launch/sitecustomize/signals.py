@@ -11,17 +11,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-is_following_signals = False
+is_following_main_thread = False
+# Whether the present handler of SIGTERM has replaced another one.
+has_earlier_sigterm_handler = False
 # Whether the main thread has ended, and Python waits for the others.
 is_joining_threads = False
 
 
 def report_bot_process() -> None:
     """This process has logged in. So it gets its signal ahead of wrappers such as uv."""
-    global is_following_signals
-    if not is_following_signals:
-        is_following_signals = True
-        follow_signal_handlers()
+    global is_following_main_thread
+    if not is_following_main_thread:
+        is_following_main_thread = True
         follow_main_thread()
     report_of_process(f"bot-{os.getpid()}")
     report_handled_signal()
@@ -34,7 +35,10 @@ def follow_signal_handlers() -> None:
 
     @replaces(native, "signal")
     def install_and_report(number: Any, handler: Any) -> Any:
+        global has_earlier_sigterm_handler
         previous = install(number, handler)
+        if number == native.SIGTERM:
+            has_earlier_sigterm_handler = callable(previous)
         if number in (native.SIGINT, native.SIGTERM):
             report_handled_signal()
         return previous
@@ -58,12 +62,14 @@ def follow_main_thread() -> None:
 
 
 def report_handled_signal() -> None:
-    from signal import SIGINT, SIGTERM, getsignal
-
     # A fork keeps the hooks, but may never log in.
     if f"bot-{os.getpid()}" not in reported:
         return
-    if callable(getsignal(SIGTERM)):
+    from signal import SIGINT, SIGTERM, getsignal
+
+    # A library such as uvicorn takes both signals, and afterwards passes each on to the handler that it has replaced.
+    is_shared = getsignal(SIGTERM) == getsignal(SIGINT)
+    if callable(getsignal(SIGTERM)) and (has_earlier_sigterm_handler or not is_shared):
         handled = "SIGTERM"
     elif is_joining_threads:
         handled = "threads"

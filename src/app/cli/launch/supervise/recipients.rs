@@ -5,7 +5,8 @@
 //!
 //! - the processes that have logged in,
 //! - their sharding manager, which would start them again,
-//! - and the children of both within the group, since a bot may wait for them. Ctrl-C, pm2 and systemd signal those too.
+//! - any other Node.js process that handles one signal and not the other, such as a dashboard that forks the bot,
+//! - and the children of these within the group, since a bot may wait for them. Ctrl-C, pm2 and systemd signal those too.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ const ENDED_EVERY: Duration = Duration::from_millis(20);
 /// How long Python's other threads may outlast its main thread. One that serves a keep-alive page never ends.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(2);
 
-/// The recipients that still run. There are none without the scripts, and before the login.
+/// The recipients that still run. There are none without the scripts.
 #[derive(Debug)]
 pub(super) struct Recipients(Vec<Recipient>);
 
@@ -36,8 +37,12 @@ struct Recipient {
 impl Recipients {
     /// Those among a session's processes, with parents ahead of their children.
     pub(super) fn find(session: u32, reports: &ProcessReports) -> Self {
+        let is_recipient = |process: &ProcessEntry| {
+            reports.is_bot(process.id)
+                || process.group == session && reports.handled_signal(process.id).is_some()
+        };
         let (mut found, mut others): (Vec<_>, Vec<_>) =
-            family(session).into_iter().partition(|process| reports.is_bot(process.id));
+            family(session).into_iter().partition(is_recipient);
         found.sort_by_key(|process| process.id);
         let mut visited = 0;
         while let Some(parent) = found.get(visited).map(|process| process.id) {
