@@ -37,6 +37,7 @@ scenarios!(
     }
 
     fn a_single_node_only_warns_of_a_bot_that_hangs(stage: &mut Stage) {
+        stage.settings = "";
         let (run, bot, _) = stage.hosts(1, "");
 
         bot.hang();

@@ -21,7 +21,7 @@ async fn is_deployed_as_if_connected_directly(script: Script) {
     if !script.can_run() {
         return;
     }
-    let nodes = Nodes::start(3, &[PATIENT]).await;
+    let nodes = Nodes::start(3, &["--repeats=on", PATIENT]).await;
     let stored = nodes.guilds();
     let discord = Simulator::start(quiet_discord()).await.expect("the simulator starts");
     let as_recommended = Share { shards: &[0, 1, 2, 3, 4, 5], total: 6 };
