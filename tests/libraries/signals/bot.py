@@ -55,6 +55,13 @@ class Bot(commands.Bot):
         self.closing = asyncio.create_task(self.close())
 
 
+def work() -> None:
+    try:
+        signal.pause()
+    except KeyboardInterrupt:
+        report("flushed at SIGINT")
+
+
 def clean_up() -> None:
     time.sleep(EXIT_SECONDS)
     report("step atexit")
@@ -63,7 +70,7 @@ def clean_up() -> None:
 if "keep-alive-thread" in HABITS:
     threading.Thread(target=threading.Event().wait).start()
 if "keep-alive-process" in HABITS:
-    multiprocessing.get_context("fork").Process(target=signal.pause).start()
+    multiprocessing.get_context("fork").Process(target=work).start()
 if "slow-atexit" in HABITS:
     atexit.register(clean_up)
 bot = Bot("!", intents=discord.Intents(guilds=True), guild_ready_timeout=0.1)

@@ -164,6 +164,7 @@ async fn a_python_bot_that_waits_for_its_child_finishes_a_slow_atexit_function()
     let steps = steps_of_end(&bot, arguments, Signal::TERM).await;
 
     assert_eq!(steps, ["unload", "saved", "atexit"]);
+    assert_eq!(bot.reported("flushed"), ["at SIGINT"], "its child gets the same signal");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,15 +62,15 @@ def follow_main_thread() -> None:
 
 
 def report_handled_signal() -> None:
-    # A fork keeps the hooks, but may never log in.
-    if f"bot-{os.getpid()}" not in reported:
-        return
     from signal import SIGINT, SIGTERM, getsignal
 
     # A library such as uvicorn takes both signals, and afterwards passes each on to the handler that it has replaced.
     is_shared = getsignal(SIGTERM) == getsignal(SIGINT)
     if callable(getsignal(SIGTERM)) and (has_earlier_sigterm_handler or not is_shared):
         handled = "SIGTERM"
+    elif f"bot-{os.getpid()}" not in reported:
+        # A worker of the bot gets the bot's signal, and a wrapper gets its own after the bot's end.
+        handled = ""
     elif is_joining_threads:
         handled = "threads"
     elif callable(getsignal(SIGINT)):

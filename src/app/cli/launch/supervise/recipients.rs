@@ -5,10 +5,10 @@
 //!
 //! - the processes that have logged in,
 //! - their sharding manager, which would start them again,
-//! - any other Node.js process that handles one signal and not the other, such as a dashboard that forks the bot,
+//! - any other process that handles one signal and not the other, such as a dashboard that forks the bot,
 //! - and the children of these within the group, since a bot may wait for them. Ctrl-C, pm2 and systemd signal those too.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -54,9 +54,14 @@ impl Recipients {
         Self(found.into_iter().map(|process| Recipient { process, lingers_since: None }).collect())
     }
 
+    /// A child that has reported nothing gets the signal of its parent, as it would alone.
     pub(super) fn signal(&self, signal: StopSignal, reports: &ProcessReports) {
+        let mut handled_by = BTreeMap::new();
         for Recipient { process, .. } in &self.0 {
-            process.signal(choose(signal, reports.handled_signal(process.id)));
+            let of_parent = handled_by.get(&process.parent).copied().flatten();
+            let handled = reports.handled_signal(process.id).or(of_parent);
+            handled_by.insert(process.id, handled);
+            process.signal(choose(signal, handled));
         }
     }
 
