@@ -11,7 +11,6 @@ mod returns;
 mod signals;
 mod slow_commands;
 mod trials;
-mod without_data;
 
 use std::{
     env,
