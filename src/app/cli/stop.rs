@@ -54,6 +54,9 @@ const STOPS_WITHIN: Duration = Duration::from_secs(20);
 /// As long as a deploy's new process may take.
 const STARTS_WITHIN: Duration = Duration::from_mins(15);
 
+/// How long a start watches for a crash if no process has ever logged in. That is as long as a trial takes.
+const WATCHES_FOR: Duration = Duration::from_secs(5);
+
 /// How long a command waits for the bot's home. A restart of its node takes less.
 const RETURNS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -142,7 +145,7 @@ async fn until_copy_started(
     bot_shard: Option<u32>,
 ) -> Result<CopiesView, CommandFailure> {
     let help = "apolo keeps trying. `apolo status` shows how far it has come.";
-    let late = Instant::now() + STARTS_WITHIN;
+    let began = Instant::now();
     let mut absence = AwaitedMachine::default();
     loop {
         let gateway = client.view().await?.gateway.unwrap_or_default();
@@ -153,10 +156,10 @@ async fn until_copy_started(
         if bot_shard.is_none() {
             absence.check(&copies)?;
         }
-        let progress = has_started(&copies, bot_shard, Instant::now() >= late);
+        let progress = has_started(&copies, bot_shard, began.elapsed() >= STARTS_WITHIN);
         let is_done = progress.map_err(|why| CommandFailure::failed(why).help(help))?;
         // A bot on the WebSocket API never counts as ready.
-        if is_done || gateway.total.is_none() {
+        if is_done || gateway.total.is_none() && began.elapsed() >= WATCHES_FOR {
             return Ok(copies);
         }
         sleep(ASK_EVERY).await;

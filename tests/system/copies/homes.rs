@@ -46,6 +46,20 @@ async fn a_new_cluster_waits_for_the_choice_of_a_home_and_a_drain_leaves_the_bot
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_first_start_fails_if_the_bot_crashes_before_any_login() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    machines.succeed(0, "apolo ca create --ca-dir ca");
+    machines.share_ca();
+    machines.nodes.settings = [PATIENT, "--", "false"].map(str::to_owned).to_vec();
+    (0..3).for_each(|nth| machines.nodes.run(nth));
+    status_says(&machines, 0, "several nodes have its command (node-1, node-2, node-3)").await;
+
+    let start = machines.run(0, "apolo start --on node-2");
+
+    assert!(!start.status.success() && said(&start).contains("has ended"), "{}", said(&start));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_only_node_with_the_command_is_the_home() {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
     machines.succeed(0, "apolo ca create --ca-dir ca");
