@@ -125,8 +125,8 @@ impl StartedProcess {
             self.tree.ignore_handlers(signal);
         }
         let is_late = self.tree.stop(signal).await;
-        // More time would not have helped a hung process.
-        if !self.life.is_hung() {
+        // More time would not have helped a hung process, and code that has failed its trial says nothing about the bot.
+        if !self.life.is_hung() && !self.has_unproved_code {
             self.claims.show_late_end(is_late);
         }
     }

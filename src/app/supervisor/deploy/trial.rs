@@ -178,7 +178,7 @@ pub(in crate::app::supervisor) async fn pass_trial(
 ) -> Result<(), DeployError> {
     let (was_ready, reports) = (new.claims.is_ready(), Reports::of(Some(&*new)));
     if was_ready {
-        new.ready_after.get_or_insert(new.started_at.elapsed());
+        new.ready_after.get_or_insert_with(|| new.started_at.elapsed());
     }
     let is_gone = |it: &ProcessClaims| was_ready && !it.is_ready();
     if let Ok(ended) = timeout(TRIAL, new.until(is_gone)).await {
