@@ -234,7 +234,8 @@ impl Got {
         let Some(name) = payload["t"].as_str() else {
             return self.note(&format!("op {}", payload["op"]));
         };
-        self.sequence = if name == "READY" { 1 } else { self.sequence + 1 };
+        let is_new_session = name == "READY" && data["session_id"] != *self.session;
+        self.sequence = if is_new_session { 1 } else { self.sequence + 1 };
         assert_eq!(payload["s"], self.sequence, "{payload}");
         self.note(name);
         self.order.push(name.to_owned());

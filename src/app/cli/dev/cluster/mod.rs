@@ -110,12 +110,7 @@ pub(super) async fn run(
 
     let mut children = plan(arguments, &simulator, root, &config)?;
     let _announced = dev_runs::announce(&children.iter().map(Child::data_dir).collect::<Vec<_>>());
-    let mut clients = Vec::with_capacity(children.len());
-    for child in &children {
-        let mut config = config.clone();
-        config.endpoint = format!("http://{}", child.addr).parse().ok();
-        clients.push(ApiClient::new(&config)?);
-    }
+    let clients = clients_of(&children, &config)?;
     let (sender, seen) = watch::channel(PolledNodes::default());
     panel.introduce()?;
     say(format_args!("dashboard  http://{}/", children[0].addr))?;
@@ -150,7 +145,6 @@ pub(super) async fn run(
         "Or change their number: {}",
         reshard_command(arguments, &root.join(&children[0].name))
     ))?;
-    let clients: Arc<[ApiClient]> = clients.into();
     tokio::spawn(poll(Arc::clone(&clients), sender));
     let run = ClusterRun {
         simulator,
@@ -169,6 +163,15 @@ pub(super) async fn run(
         result = live(run, arguments, (own_bot, guard), &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
+}
+
+fn clients_of(children: &[Child], config: &Config) -> Result<Arc<[ApiClient]>, CommandFailure> {
+    let client_of = |child: &Child| {
+        let mut config = config.clone();
+        config.endpoint = format!("http://{}", child.addr).parse().ok();
+        ApiClient::new(&config)
+    };
+    children.iter().map(client_of).collect()
 }
 
 /// Opens the one address at which a bot reaches all nodes, and prints it. It is served until the handle is dropped.
