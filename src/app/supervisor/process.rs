@@ -103,7 +103,7 @@ impl StartedProcess {
     }
 
     /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as
-    /// handled already. It gets no more until the result is dropped.
+    /// handled already. It gets no more.
     pub(super) async fn finish_lent_events(&mut self) -> Option<HeldEvents> {
         let held = self.claims.hold_lent_events();
         self.bar = self.claims.bar();

@@ -59,7 +59,7 @@ impl Supervision {
     }
 }
 
-/// Gives a process no more events, until the result is dropped. Waits until it has handled those that it has, so that none
+/// Gives a process no more events. Waits until it has handled those that it has, so that none
 /// is in doubt, and for the rest of the delay.
 ///
 /// The delay ends early if the process can't answer. Without the lease, a successor may start on another node.

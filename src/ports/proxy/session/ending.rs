@@ -33,7 +33,7 @@ const HUNG_AFTER: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug, Default)]
 pub struct EndingSessions(watch::Sender<HashMap<SessionId, bool>>);
 
-/// Holds back the events of some sessions until it is dropped.
+/// Holds back the events of some sessions for good. Keep it until their process has ended.
 #[derive(Debug)]
 pub struct HeldEvents {
     all: EndingSessions,

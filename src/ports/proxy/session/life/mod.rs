@@ -305,9 +305,10 @@ impl SessionLife {
         self.is_ending
     }
 
-    /// Takes whether the process is about to get a signal to end.
+    /// Takes whether the process is about to get a signal to end. That is final: the supervisor may see the end before the
+    /// session does, and events that were written meanwhile would be in doubt.
     pub(super) const fn follow_ending(&mut self, is_ending: bool) {
-        self.is_ending = is_ending;
+        self.is_ending |= is_ending;
     }
 
     pub(super) const fn hung_after(&self) -> Option<u64> {

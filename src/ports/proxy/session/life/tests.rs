@@ -127,6 +127,7 @@ fn only_a_process_that_has_started_gets_events_after_a_takeover() {
 fn a_broken_connection_is_no_crash_while_the_process_is_being_ended() {
     for mut life in with_claim() {
         life.follow_ending(true);
+        life.follow_ending(false);
 
         assert_eq!(life.interrupt(Disconnected(Gone), IDLE), Leave);
         assert_eq!(life.interrupt(Disconnected(REFUSED), IDLE), AwaitResume(REFUSED));
