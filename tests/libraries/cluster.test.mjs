@@ -13,7 +13,7 @@ const GUILDS = 18;
 const path = (file) => fileURLToPath(new URL(`../../${file}`, import.meta.url));
 
 // With this profile, a busy machine does not make a node look lost.
-const stage = await Stage.start([`--guilds=${GUILDS}`], ["--profile=wan"]);
+const stage = await Stage.start([`--guilds=${GUILDS}`], ["--profile=wan", "--repeats=on"]);
 const { nodes } = stage;
 const ids = (await stage.simulator("guilds")).sort((one, other) => (BigInt(one) < BigInt(other) ? -1 : 1));
 const cleanups = [];

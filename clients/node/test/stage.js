@@ -126,7 +126,8 @@ export function identify(url, shard, onEvent) {
     socket.on("error", reject).on("message", (text) => {
       const { op, t, d } = JSON.parse(text);
       if (op === 10) setInterval(() => send(1, null), d.heartbeat_interval).unref();
-      if (op === 10) send(2, { token: TOKEN, intents: 513, shard, properties: {} });
+      // An unknown library would have to identify again whenever it needs a guild anew.
+      if (op === 10) send(2, { token: TOKEN, intents: 513, shard, properties: { browser: "Eris" } });
       if (t === "READY") [session, missing] = [d.session_id, d.guilds.length];
       if (t === "GUILD_CREATE" && --missing === 0) resolve({ socket, sessions: () => [[shard[0], session]] });
       if (t) onEvent?.(t, d);

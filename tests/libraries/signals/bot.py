@@ -46,6 +46,8 @@ class Bot(commands.Bot):
     async def on_ready(self) -> None:
         if "handles-sigterm" in HABITS:
             self.loop.add_signal_handler(signal.SIGTERM, self.terminate)
+        if "sets-sigterm" in HABITS:
+            signal.signal(signal.SIGTERM, lambda *_: self.loop.call_soon_threadsafe(self.terminate))
         if "web-server" in HABITS:
             capture_signals()
         report(f"ready {os.getpid()}")

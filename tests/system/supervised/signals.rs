@@ -113,7 +113,7 @@ async fn a_web_server_that_takes_both_signals_does_not_keep_a_python_bot_from_sa
         return;
     }
     let habits =
-        [("", &["unload", "saved"][..]), ("handles-sigterm", &["SIGTERM", "unload", "saved"])];
+        [("", &["unload", "saved"][..]), ("sets-sigterm", &["SIGTERM", "unload", "saved"])];
     for (habit, expected) in habits {
         let bot = with_bots().await;
         let arguments = format!("-- .venv/bin/python bots/bot.py web-server {habit}");

@@ -205,6 +205,8 @@ scenarios!(
         assert!(run.deployed(50).is_err_and(|why| why.contains("not logged in within 45 s")));
         run.pass(seconds(90));
         assert!(new.is_alive());
+        run.deploy();
+        run.loses_nothing(15);
     }
 
     fn code_that_blocks_fails_soon_without_an_old_process_and_is_not_killed(stage: &mut Stage) {
@@ -217,6 +219,9 @@ scenarios!(
         run.pass(seconds(90));
         assert!(new.is_alive());
         assert_eq!(logged("the bot hangs"), 1);
+        run.edit([at], |code| code.hangs_after = None);
+        run.deploy();
+        assert_eq!(run.deployed(30), Ok(()));
     }
 
     fn a_takeover_within_the_new_start_begins_its_trial_anew(stage: &mut Stage) {
