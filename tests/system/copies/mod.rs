@@ -54,10 +54,9 @@ async fn cluster_with(
     Some((machines, at))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
-    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
-    let page = fs::read_to_string(root().join("docs/getting-started.md")).unwrap();
+/// Types the page's commands, from one machine to three.
+async fn get_started(machines: &mut Machines) {
+    let page = fs::read_to_string(root().join("docs/getting-started.md")).expect("a file");
     let lines: Vec<_> = shell::commands(&page).iter().map(|it| it.words.join(" ")).collect();
     // The commands in between install the unit, which `deploy/bot-test` runs.
     let [run, status, create_ca, join, deploy, .., logs] = &lines[..] else { panic!("{lines:?}") };
@@ -76,6 +75,23 @@ async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
     assert!(machines.succeed(2, deploy).contains("1 of 1: replacing the bot on node-1"));
     assert_eq!((machines.reported(0, "ready ").len(), machines.bots(0).len()), (3, 1));
     assert!(machines.succeed(1, logs).contains("] answered "));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn getting_started_leads_to_a_bot_that_stays_on_its_machine() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+
+    get_started(&mut machines).await;
+
+    machines.assert_nothing_lost().await;
+    assert!(machines.succeed(2, "apolo status").contains("the bot stays on node-1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn getting_started_leads_to_a_bot_that_survives_its_machine_with_the_three_flags() {
+    let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
+    get_started(&mut machines).await;
+
     machines.suffer(&[(0, Trouble::Cut(0))]).await;
 
     machines.answers().await;
