@@ -185,6 +185,9 @@ impl Supervision {
         let (Supervisor { launcher, node, rules, .. }, shard) =
             (&self.supervisor, self.options.shard);
         let claims = ProcessClaims::from_now(node.clone(), shard);
+        if self.has_unproved_code && self.running.is_none() {
+            claims.start.begin_trial_alone();
+        }
         let start = ProcessStart { id: claims.start.id, shard, node: node.as_ref() };
         let tree = ProcessTree::new(launcher.start(start)?, rules);
         self.newest = Some(tree.process.id());

@@ -34,9 +34,12 @@ impl SessionWaiting {
 }
 
 impl BotSession<'_, '_> {
-    /// Whether the process may get a waiting command that is not held.
+    /// Whether the process may get a waiting command that is not held. Its crash would fail the trial of good code, so
+    /// a process on trial gets none, as it would alone, unless the owner wants commands to wait.
     pub(super) fn gets_unheld(&self, now: Instant) -> bool {
-        self.gateway.supervised.withheld_from(self.waiting.scope, now).is_none()
+        let supervised = &self.gateway.supervised;
+        supervised.withheld_from(self.waiting.scope, now).is_none()
+            && (self.gateway.held.is_some() || !supervised.is_on_trial_alone(&self.claim.process))
     }
 
     /// Whether the process may get held commands.

@@ -44,6 +44,8 @@ pub struct BotStart {
     has_crashed_on_repeats: AtomicBool,
     /// Whether the start has been replaced, and runs on because of `--stop-delay`.
     is_in_stop_delay: AtomicBool,
+    /// Whether its crash would fail a trial while no other process answers.
+    is_on_trial_alone: AtomicBool,
     /// When one of its processes has last got an event that an earlier process has had.
     repeat_at: Mutex<Option<Instant>>,
     /// When one of its processes has last got a waiting command.
@@ -62,6 +64,7 @@ impl BotStart {
             foreign,
             has_crashed_on_repeats,
             is_in_stop_delay: AtomicBool::new(false),
+            is_on_trial_alone: AtomicBool::new(false),
             repeat_at: Mutex::default(),
             waiting_command_at: Mutex::default(),
             clients,
@@ -72,6 +75,11 @@ impl BotStart {
     /// apolo, the process would not have got these events.
     pub fn has_crashed_on_repeats(&self) -> bool {
         self.has_crashed_on_repeats.load(Relaxed)
+    }
+
+    /// Records that the start has a trial without an old process.
+    pub fn begin_trial_alone(&self) {
+        self.is_on_trial_alone.store(true, Relaxed);
     }
 
     /// Records that the start's processes stay connected on purpose, although others have replaced them.
@@ -164,6 +172,12 @@ impl SupervisedConnections {
         let bars = self.bars.lock().unpoisoned();
         let mut barred = bars.iter().filter_map(Weak::upgrade).filter_map(|bar| bar.start);
         barred.any(|id| starts.iter().any(|start| start.id == id && start.has(process)))
+    }
+
+    pub(in crate::proxy) fn is_on_trial_alone(&self, process: &BotProcess) -> bool {
+        self.starts()
+            .iter()
+            .any(|start| start.has(process) && start.is_on_trial_alone.load(Relaxed))
     }
 
     pub(in crate::proxy) fn is_in_stop_delay(&self, process: &BotProcess) -> bool {
