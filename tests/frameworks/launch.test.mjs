@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
@@ -56,8 +56,8 @@ describe('a `!restart` command', { concurrency: 4 }, () => {
 
   const crashes = rare(['discord.js', 'crash'], ['discord.js', 'tidy'], ['discord.py', 'caught'], ['Bun', 'crash'], ['Deno', 'crash']);
   for (const [name, ending] of [['discord.js', 'caught'], ...crashes]) {
-    it(`comes again if the bot has crashed on it: ${name}, ${ending}`, async (test) => {
-      const stage = await arrange(test);
+    it(`comes again with --repeats on if the bot has crashed on it: ${name}, ${ending}`, async (test) => {
+      const stage = await arrange(test, { settings: { repeats: 'on' } });
       await stage.startBot([...BOTS[name], ending]);
 
       const [, deadly] = await write(stage, 2);
@@ -154,21 +154,18 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
     assert.match(overruled, /ws:\/\/.*" --title=set$/m);
   });
 
-  it('and report held files under --permission, which still forbids other folders', async (test) => {
+  it('and report under --permission, which still forbids other folders', async (test) => {
     const stage = await arrange(test);
-    const [reports, coins] = [join(stage.folder, 'reports'), join(stage.folder, 'coins.json')];
+    const reports = join(stage.folder, 'reports');
     mkdirSync(reports);
-    // With this file, the bot counts as connected.
-    writeFileSync(join(reports, 'writes'), '');
-    writeFileSync(coins, '{}');
-    const bot = `fs.writeFileSync('coins.json', fs.readFileSync('coins.json')); console.log(process.permission.has('fs.write', '.'))`;
-    const command = ['node', '--permission', `--allow-fs-read=${coins}`, `--allow-fs-write=${coins}`, '-e', bot];
+    const bot = `process.on('SIGINT', () => {}); console.log(process.permission.has('fs.write', '.'))`;
+    const command = ['node', '--permission', '-e', bot];
     const variables = { APOLO_GATEWAY_URL: `127.0.0.1:${stage.ports.gateway}`, APOLO_PROCESS_REPORTS: reports };
 
     stage.start('bot', ['exec', '--', ...command], variables, { cwd: stage.folder });
 
     assert.match((await stage.ended('bot')).output, /^false$/m);
-    assert.equal(readFileSync(join(reports, 'held'), 'utf8'), `${coins}\n`);
+    assert.deepEqual(readdirSync(reports).map((name) => readFileSync(join(reports, name), 'utf8').trim()), ['SIGINT']);
     assert.match(await shell(stage, 'node --no-warnings ask.cjs --permission'), /ws:\/\//, "it is the bot's own argument");
   });
 
@@ -275,11 +272,11 @@ describe("in the bot's folder", () => {
   }
 });
 
-async function arrange(test, { shards = 1, hasNode = true } = {}) {
+async function arrange(test, { shards = 1, hasNode = true, settings = {} } = {}) {
   const stage = new Stage(shards);
   test.after(() => stage.close());
   await stage.startDiscord();
-  if (hasNode) await stage.startNode();
+  if (hasNode) await stage.startNode(settings);
   return stage;
 }
 

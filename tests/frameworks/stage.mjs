@@ -48,7 +48,7 @@ export class Stage {
     await this.until('the simulator listens', () => this.truth().catch(() => false));
   }
 
-  async startNode() {
+  async startNode(more = {}) {
     const { discord, gateway, http, quic } = this.ports;
     const settings = {
       'data-dir': join(this.folder, 'data'),
@@ -61,6 +61,7 @@ export class Stage {
       'total-shards': this.#shards,
       // Red asks for all intents.
       intents: 'ALL',
+      ...more,
     };
     this.start('node', ['run', ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`)]);
     const ask = () => fetch(`http://127.0.0.1:${gateway}/api/v10/gateway`);

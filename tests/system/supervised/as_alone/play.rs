@@ -117,7 +117,9 @@ impl<'a> Play<'a> {
         if is_deployed == Some(true) {
             self.outcome.count(self.act, "aside broken version is deployed");
         }
-        if is_deployed != Some(false) {
+        // Without an old process, a failed deploy leaves the broken one running.
+        let starts_first = self.row.values("flags").any(|flags| flags.contains("start-first"));
+        if is_deployed != Some(false) || !starts_first {
             self.replace_with("2").await;
             self.command_result().await;
         }
