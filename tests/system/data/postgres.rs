@@ -16,13 +16,10 @@ pub(super) fn programs() -> Option<PathBuf> {
 
 /// Starts a machine's server, unless it runs.
 pub(super) fn start(nth: usize) {
-    const START: &str = r#"install -d -o postgres "$PGDATA"; cd "$PGDATA"
+    const START: &str = r#"install -d -m 700 -o postgres "$PGDATA"; cd "$PGDATA"
         run() { setpriv --reuid postgres --regid postgres --clear-groups "$@"; }
         [ -e PG_VERSION ] || run initdb --auth trust --no-sync
-        run pg_ctl status && exit
-        # After a power cut, another process may have the id in these files.
-        rm -f postmaster.pid .s.PGSQL.*
-        run pg_ctl start --log log --options "-k $PGDATA""#;
+        run pg_ctl status || run pg_ctl start --log log --options "-k $PGDATA""#;
     sh(nth, START);
 }
 
