@@ -12,6 +12,8 @@ use serde::Deserialize;
 use super::shared::{CallerContext, Shared, answer, problem, refusal};
 use crate::api::{ChangeRequest, DeployOptions, ReplacementRequest};
 
+type ParsedQuery = Result<Query<DeployQuery>, QueryRejection>;
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct DeployQuery {
@@ -34,37 +36,31 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/api/v1/deploy/{botShard}", post(deploy_one).get(show_one))
 }
 
-async fn deploy_all(
-    query: Result<Query<DeployQuery>, QueryRejection>,
-    (shared, kind, headers): CallerContext,
-) -> Response {
-    if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
-        return refused;
-    }
-    let change = match query {
-        Ok(query) => ChangeRequest::Deploy(query.options()),
-        Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
-    };
-    answer(shared.0.source.operations().change(change).await)
+async fn deploy_all(query: ParsedQuery, caller: CallerContext) -> Response {
+    change(ChangeRequest::Deploy, query, caller).await
 }
 
-async fn start(
-    query: Result<Query<DeployQuery>, QueryRejection>,
+async fn start(query: ParsedQuery, caller: CallerContext) -> Response {
+    change(|options| ChangeRequest::Start { timeout_ms: options.timeout_ms }, query, caller).await
+}
+
+async fn change(
+    request: fn(DeployOptions) -> ChangeRequest,
+    query: ParsedQuery,
     (shared, kind, headers): CallerContext,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }
-    let change = match query {
-        Ok(query) => ChangeRequest::Start { timeout_ms: query.options().timeout_ms },
-        Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
-    };
-    answer(shared.0.source.operations().change(change).await)
+    match query {
+        Ok(query) => answer(shared.0.source.operations().change(request(query.options())).await),
+        Err(rejection) => problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    }
 }
 
 async fn deploy_one(
     Path(bot_shard): Path<u32>,
-    query: Result<Query<DeployQuery>, QueryRejection>,
+    query: ParsedQuery,
     (shared, kind, headers): CallerContext,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
