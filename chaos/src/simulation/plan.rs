@@ -241,6 +241,7 @@ impl Plan {
             && random.random_bool(HELD_FILE_SHARE)
         {
             plan.habits.holds_file = true;
+            plan.flags.push_str(" --deploy stop-first");
             plan.faults.retain(|it| *it != Fault::Deploy);
             plan.faults.push(Fault::Deploy);
         }

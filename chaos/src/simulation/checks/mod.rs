@@ -56,7 +56,7 @@ impl Condition {
         ("a leader's votes are durable", Self::DurableVotes),
         ("nodes have equal states at equal indexes", Self::EqualStates),
         ("key-value data is linearizable", Self::Linearizable),
-        ("no deploy overwrites a file that was seen held", Self::DeploysKeepFiles),
+        ("no process overwrites another's change of a file", Self::DeploysKeepFiles),
         ("a copy with a home never starts elsewhere", Self::BotStaysAtHome),
         ("an accepted job ends, and only once", Self::JobsEndOnce),
         ("a message runs at most once, as its sender is told", Self::MessagesRunOnce),
