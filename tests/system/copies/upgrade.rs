@@ -75,9 +75,7 @@ impl Upgrade {
         let saved = fs::read_to_string(self.machines.folder(self.home).join("coins.json"));
         let saved = saved.expect("a file");
         let mut lost = self.machines.written_after(0);
-        let due = lost.len();
         lost.retain(|coin| !saved.contains(coin));
-        println!("{} of {due} coins are lost", lost.len());
         assert_eq!(lost, [""; 0]);
         assert_eq!(self.others.map(|nth| self.machines.reported(nth, "ready ").len()), [0, 0]);
     }
@@ -147,6 +145,6 @@ async fn a_bot_that_may_always_move_keeps_its_failover() {
     upgrade.machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
 
     upgrade.machines.answers().await;
-    println!("all {} messages have an answer", upgrade.machines.assert_nothing_lost().await);
+    upgrade.machines.assert_nothing_lost().await;
     assert_ne!(upgrade.machines.places((at + 1) % 3).await, [at]);
 }

@@ -3,10 +3,11 @@
 use std::{
     env,
     fs::{self, File},
+    io::{Write as _, stderr},
     os::unix::{fs::symlink, process::CommandExt as _},
     path::PathBuf,
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use apolo::simulator::{Options, Simulator};
@@ -16,6 +17,7 @@ use harness::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::*;
 use crate::libraries::bot::{Script, place};
@@ -123,7 +125,7 @@ impl OneMachine {
 impl Drop for OneMachine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("{}", fs::read_to_string(self.path("output")).unwrap_or_default());
+            let _ = stderr().write_all(&fs::read(self.path("output")).unwrap_or_default());
         }
     }
 }
@@ -247,6 +249,6 @@ async fn the_way_back_from_1000_changed_files_takes_seconds() {
 
     let (_, down) = tokio::join!(machine.fails(&[], 1), down);
 
-    println!("the bot was down for {down:.1?}");
+    let _ = writeln!(stderr(), "the bot was down for {down:.1?}");
     assert!(down < Duration::from_secs(30), "{down:?}");
 }
