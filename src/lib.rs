@@ -83,6 +83,7 @@ pub use app::apolo::Apolo;
 #[doc(no_inline)]
 pub use bot::{Bot, Context, Event, GuildTotals, HandlerResult, LostRange, Notice, SendError};
 pub use gateway::EventTypeFlags;
+pub use metrics;
 #[doc(no_inline)]
 pub use model::*;
 #[doc(no_inline)]

@@ -142,8 +142,8 @@ pub(crate) struct DropCounter;
 impl Recorder for DropCounter {
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         match key.name() {
-            "apolo_backlog_events_dropped_total" => Counter::from_arc(Arc::clone(&DROPPED)),
-            "apolo_gateway_omitted_total" => Counter::from_arc(Arc::clone(&OMITTED)),
+            "apolo_backlog_events_dropped_total" => Counter::from_arc(DROPPED.clone()),
+            "apolo_gateway_omitted_total" => Counter::from_arc(OMITTED.clone()),
             _ => Counter::noop(),
         }
     }
