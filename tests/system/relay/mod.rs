@@ -98,6 +98,11 @@ impl Chat {
         until("a message of each guild", has_round).await;
     }
 
+    /// The ids of the messages so far.
+    pub(crate) fn messages(&self) -> Vec<String> {
+        self.messages.lock().expect("no panic").clone()
+    }
+
     /// Returns the ids of all messages.
     pub(crate) async fn stop(self) -> Vec<String> {
         self.task.abort();

@@ -1,6 +1,6 @@
 //! Tests bots that start, replace each other and wait as spares.
 
-use std::slice;
+use std::{collections::BTreeSet, slice};
 
 use harness::{
     discord::{happen, quiet_discord},
@@ -21,7 +21,7 @@ async fn is_deployed_as_if_connected_directly(script: Script) {
     if !script.can_run() {
         return;
     }
-    let nodes = Nodes::start(3, &["--repeats=on", PATIENT]).await;
+    let nodes = Nodes::start(3, &[PATIENT]).await;
     let stored = nodes.guilds();
     let discord = Simulator::start(quiet_discord()).await.expect("the simulator starts");
     let as_recommended = Share { shards: &[0, 1, 2, 3, 4, 5], total: 6 };
@@ -44,7 +44,16 @@ async fn is_deployed_as_if_connected_directly(script: Script) {
             bot.ready().await;
         }
         let got = || new.iter().flat_map(|bot| bot.ids("message")).collect();
-        chat.get_or_insert_with(|| Chat::start(&nodes)).reaches(got).await;
+        let chat = chat.get_or_insert_with(|| Chat::start(&nodes));
+        chat.reaches(got).await;
+        // A slow old process may still have messages to read, and a kill would leave those in doubt.
+        let so_far = chat.messages();
+        let has_all = async || {
+            let got: BTreeSet<_> =
+                all.iter().chain(&new).flat_map(|bot| bot.ids("message")).collect();
+            so_far.iter().all(|id| got.contains(id))
+        };
+        until("the old processes have read their messages", has_all).await;
         for old in &mut all[running..] {
             old.kill().await;
         }
