@@ -82,6 +82,11 @@ pub trait LaunchedProcess: fmt::Debug + Send + Sync {
     /// they are.
     fn signal_bot(&mut self, _signal: StopSignal) {}
 
+    /// Sends SIGINT after SIGTERM, or the reverse, to those that have another handler for it. Returns whether there is any.
+    fn send_other_signal(&mut self) -> bool {
+        false
+    }
+
     /// Waits for the end of those. Cancel safe.
     fn bot_ended(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {})

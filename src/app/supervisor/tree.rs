@@ -11,6 +11,9 @@ use apolo_base::log::warn;
 /// child, or SIGTERM after another one. A shell's background jobs ignore SIGINT.
 const TERMINATES_WITHIN: Duration = Duration::from_secs(2);
 
+/// How long the bot may take at its second signal. pm2 allows 1.6 s for its SIGINT.
+const OTHER_SIGNAL_ENDS_WITHIN: Duration = Duration::from_secs(3);
+
 /// How long a killed process may take to release its ports and locks.
 const DIES_WITHIN: Duration = Duration::from_secs(1);
 
@@ -26,6 +29,8 @@ pub(super) struct ProcessTree {
     stop_timeout: Duration,
     /// Set once the bot has been asked to end.
     ends_by: Option<Instant>,
+    /// Set once it has got its second signal.
+    other_signal_ends_by: Option<Instant>,
     is_group_signalled: bool,
     is_frozen: bool,
 }
@@ -37,6 +42,7 @@ impl ProcessTree {
             stop_signal: rules.stop_signal,
             stop_timeout: rules.stop_timeout,
             ends_by: None,
+            other_signal_ends_by: None,
             is_group_signalled: false,
             is_frozen: false,
         }
@@ -64,7 +70,7 @@ impl ProcessTree {
         // A frozen process handles no signal.
         self.thaw();
         let signal = self.stop_signal.unwrap_or(usual);
-        let is_bot_late = timeout_at(ends_by, self.process.bot_ended()).await.is_err();
+        let is_bot_late = !self.bot_ends_by(ends_by).await;
         if is_bot_late {
             // Only their parent leads to them.
             self.process.signal_detached(signal);
@@ -115,6 +121,25 @@ impl ProcessTree {
     /// For a process that is blocked for good. Python would wait for its event loop to handle SIGINT.
     pub(super) fn ignore_handlers(&mut self, usual: Signal) {
         self.stop_signal.get_or_insert(usual);
+    }
+
+    /// Waits for the bot's own processes. Before they count as late, their handlers of the other signal get a turn, since
+    /// those may be the ones that save. Cancel safe.
+    async fn bot_ends_by(&mut self, deadline: Instant) -> bool {
+        if timeout_at(deadline, self.process.bot_ended()).await.is_ok() {
+            return true;
+        }
+        if self.stop_signal.is_none()
+            && self.other_signal_ends_by.is_none()
+            && self.process.send_other_signal()
+        {
+            warn!(
+                "the bot has not ended at its signal, so it gets the other of SIGTERM and SIGINT; if it ends at that one, `--stop-signal` saves the wait"
+            );
+            self.other_signal_ends_by = Some(Instant::now() + OTHER_SIGNAL_ENDS_WITHIN);
+        }
+        let Some(deadline) = self.other_signal_ends_by else { return false };
+        timeout_at(deadline, self.process.bot_ended()).await.is_ok()
     }
 
     async fn kill_all(&mut self) {

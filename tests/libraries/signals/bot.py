@@ -48,6 +48,8 @@ class Bot(commands.Bot):
             self.loop.add_signal_handler(signal.SIGTERM, self.terminate)
         if "sets-sigterm" in HABITS:
             signal.signal(signal.SIGTERM, lambda *_: self.loop.call_soon_threadsafe(self.terminate))
+        if "logs-sigterm" in HABITS:
+            signal.signal(signal.SIGTERM, lambda *_: report("step logged"))
         if "web-server" in HABITS:
             capture_signals()
         report(f"ready {os.getpid()}")

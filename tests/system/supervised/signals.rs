@@ -91,6 +91,43 @@ async fn the_stop_signal_wins_over_the_bots_listeners() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_saves_at_sigint_does_so_although_it_listens_for_sigterm_too() {
+    if !has_discord_js() || !has_discord_py() {
+        return;
+    }
+    let bots = [
+        ("env ONLY_LOGS=SIGTERM node bots/bot.mjs SIGINT", ["logged", "SIGINT", "saved"]),
+        (".venv/bin/python bots/bot.py logs-sigterm", ["logged", "unload", "saved"]),
+    ];
+    for (command, expected) in bots {
+        let bot = with_bots().await;
+        let arguments = format!("--stop-timeout 1s -- {command}");
+
+        let steps = steps_of_end(&bot, &arguments, Signal::TERM).await;
+
+        assert_eq!(steps, expected);
+        assert!(bot.said().contains("`--stop-signal` saves the wait"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_save_does_not_begin_again_at_a_second_signal() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = with_bots().await;
+    let run = "env SAVE_MS=30000 $APOLO run --stop-timeout 1s -- node bots/bot.mjs SIGINT SIGTERM";
+    let mut line = bot.start(run);
+    bot.pid("ready", 0).await;
+
+    line.signal(Signal::TERM);
+
+    line.status().await;
+    assert_eq!(bot.reported("step"), ["SIGTERM"]);
+    assert!(bot.said().contains(TOO_LATE));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn behind_uv_run_a_cog_is_unloaded_once_with_or_without_a_handler_of_sigterm() {
     if !has_discord_py() || !skips::installs("pip", "tests/libraries/signals") {
         return;

@@ -79,3 +79,5 @@ def report_handled_signal() -> None:
         # A shell starts its background jobs with SIGINT ignored.
         handled = "SIGTERM"
     report_value(f"handles-{os.getpid()}", handled)
+    differ = callable(getsignal(SIGTERM)) and callable(getsignal(SIGINT)) and not is_shared
+    report_value(f"differs-{os.getpid()}", "yes" if differ else "")

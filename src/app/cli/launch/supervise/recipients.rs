@@ -30,6 +30,8 @@ pub(super) struct Recipients(Vec<Recipient>);
 #[derive(Debug)]
 struct Recipient {
     process: ProcessEntry,
+    /// The last signal that it was sent.
+    sent: Option<Signal>,
     /// Since when only other threads than the main one keep it running.
     lingers_since: Option<Instant>,
 }
@@ -51,18 +53,33 @@ impl Recipients {
             found.extend(others.extract_if(.., is_child));
             visited += 1;
         }
-        Self(found.into_iter().map(|process| Recipient { process, lingers_since: None }).collect())
+        let recipient = |process| Recipient { process, sent: None, lingers_since: None };
+        Self(found.into_iter().map(recipient).collect())
     }
 
     /// A child that has reported nothing gets the signal of its parent, as it would alone.
-    pub(super) fn signal(&self, signal: StopSignal, reports: &ProcessReports) {
+    pub(super) fn signal(&mut self, signal: StopSignal, reports: &ProcessReports) {
         let mut handled_by = BTreeMap::new();
-        for Recipient { process, .. } in &self.0 {
+        for Recipient { process, sent, .. } in &mut self.0 {
             let of_parent = handled_by.get(&process.parent).copied().flatten();
             let handled = reports.handled_signal(process.id).or(of_parent);
             handled_by.insert(process.id, handled);
-            process.signal(choose(signal, handled));
+            process.signal(*sent.insert(choose(signal, handled)));
         }
+    }
+
+    /// A process may save at one signal, and only close a server at the other. So one that has different handlers gets
+    /// the signal that it has not had. Returns whether there is any.
+    pub(super) fn send_other_signal(&mut self, reports: &ProcessReports) -> bool {
+        let mut has_sent = false;
+        for Recipient { process, sent, .. } in &mut self.0 {
+            let other = if *sent == Some(Signal::INT) { Signal::TERM } else { Signal::INT };
+            if reports.has_different_handlers(process.id) {
+                process.signal(*sent.insert(other));
+                has_sent = true;
+            }
+        }
+        has_sent
     }
 
     /// Waits for their end. Cancel safe.
@@ -72,7 +89,7 @@ impl Recipients {
             if self.0.is_empty() {
                 return;
             }
-            for Recipient { process, lingers_since } in &mut self.0 {
+            for Recipient { process, lingers_since, .. } in &mut self.0 {
                 if reports.handled_signal(process.id) != Some(HandledSignal::OnlyThreadsLeft) {
                     *lingers_since = None;
                 } else if lingers_since.get_or_insert_with(Instant::now).elapsed()

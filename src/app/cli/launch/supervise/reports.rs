@@ -8,6 +8,7 @@
 //! | `refused-PORT` | has found the port in use |
 //! | `bot-PID` | has connected to the gateway, or is a sharding manager |
 //! | `handles-PID` | ends in order at a certain signal. This file is not empty: it names a [`HandledSignal`] |
+//! | `differs-PID` | has one handler for SIGINT and another for SIGTERM, if this file says `yes` |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
 //! | `broken-TYPE`, `raised-TYPE` | has had an error in a first ready listener or other work of its start: one of its code, or any other |
@@ -102,6 +103,12 @@ impl ProcessReports {
             "threads" => Some(HandledSignal::OnlyThreadsLeft),
             _ => None,
         }
+    }
+
+    /// Whether SIGINT and SIGTERM each run code that the other does not.
+    pub(super) fn has_different_handlers(&self, id: i32) -> bool {
+        let report = fs::read_to_string(self.path().join(format!("differs-{id}")));
+        report.is_ok_and(|text| text.trim_end() == "yes")
     }
 
     pub(super) fn read(&self) -> ProcessReport {

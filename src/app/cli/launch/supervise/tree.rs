@@ -115,6 +115,13 @@ impl LaunchedProcess for ProcessGroup {
         recipients.signal(signal, reports);
     }
 
+    fn send_other_signal(&mut self) -> bool {
+        let (Some(recipients), Some(reports)) = (&mut self.recipients, &self.reports) else {
+            return false;
+        };
+        recipients.send_other_signal(reports)
+    }
+
     fn bot_ended(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if let (Some(recipients), Some(reports)) = (&mut self.recipients, &self.reports) {
