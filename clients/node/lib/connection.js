@@ -7,7 +7,7 @@ import { parse, stringify } from "./json.js";
 
 /** @typedef {{ type: string, [field: string]: any }} Frame */
 /** @typedef {(frame: Frame) => void} Send */
-/** @typedef {{ type: string, text: string, repeats: boolean, changes: boolean, isSent: boolean, isInDoubt: boolean,
+/** @typedef {{ text: string, repeats: boolean, changes: boolean, isSent: boolean, isInDoubt: boolean,
  *              timer: NodeJS.Timeout, resolve: Send, reject: (error: Error) => void }} Asked */
 
 const URL_DEFAULT = "ws://127.0.0.1:3001/bot/v1";
@@ -29,9 +29,6 @@ const RETRY_MS_MAX = 5_000;
 
 /** Answers that repeating the request does not change. */
 const REFUSED_FOR_GOOD = [401, 404, 426];
-
-/** Frames that end the connection if the node is older than its `hello` with `jobs`. */
-const ABOUT_JOBS = ["work", "done", "failed", "jobs"];
 
 /** @param {Frame} frame */
 function encode(frame) {
@@ -55,8 +52,6 @@ export class Connection {
   #hear;
   /** @type {WebSocket | undefined} */
   #socket;
-  /** The node's first frame. @type {Frame | undefined} */
-  #hello;
   /** @type {Map<number, Asked>} */
   #asked = new Map();
   #lastId = 0;
@@ -120,9 +115,9 @@ export class Connection {
       frame.id = id;
       const text = encode(frame);
       const timer = setTimeout(() => this.#expire(id, timeout), timeout);
-      const asked = { type: frame.type, text, repeats, changes, isSent: false, isInDoubt: false, timer, resolve, reject };
+      const asked = { text, repeats, changes, isSent: false, isInDoubt: false, timer, resolve, reject };
       this.#asked.set(id, asked);
-      this.#send(id, asked);
+      this.#send(asked);
     });
   }
 
@@ -196,17 +191,18 @@ export class Connection {
     const take = (text) => {
       const frame = parse(text);
       if (frame.type === undefined) {
-        reason = "it answers like Discord's gateway: the node is an older one, or this is the wrong port";
+        reason = "it answers like Discord's gateway: this is the wrong port";
         socket.terminate();
       } else if (frame.type !== "hello") {
         this.#receive(frame, socket);
       } else if (this.#stopping.signal.aborted) {
         socket.close();
       } else {
-        [this.#socket, this.#hello, this.#isLeaving] = [socket, frame, false];
-        const waiting = [...this.#asked];
+        this.#socket = socket;
+        this.#isLeaving = false;
+        const waiting = [...this.#asked.values()];
         this.#greet();
-        for (const [id, asked] of waiting) this.#send(id, asked);
+        for (const asked of waiting) this.#send(asked);
         connected();
       }
     };
@@ -285,14 +281,9 @@ export class Connection {
     this.tell({ type: "left" });
   }
 
-  /** @param {number} id @param {Asked} asked */
-  #send(id, asked) {
+  /** @param {Asked} asked */
+  #send(asked) {
     if (this.#socket?.readyState !== WebSocket.OPEN || this.#isLeaving) return;
-    if (!this.#hello?.jobs && ABOUT_JOBS.includes(asked.type)) {
-      const { name, version } = this.#hello?.node ?? {};
-      const message = `node ${name} runs apolo ${version}, which has no job queue; update it`;
-      return void this.#settle(id)?.reject(new ApoloError("oldNode", message));
-    }
     this.#transmit(this.#socket, asked.text);
     asked.isSent = true;
   }

@@ -7,7 +7,6 @@ import { createInterface } from "node:readline";
 import { after, before, test as testWithin } from "node:test";
 import { promisify } from "node:util";
 import { ConflictError, InDoubtError, UnrecoverableError, connect } from "apolo-client";
-import { WebSocketServer } from "ws";
 import { BlockWatch } from "../lib/blocked.js";
 import { parse, stringify } from "../lib/json.js";
 import { Node, freePort } from "./node.js";
@@ -488,25 +487,6 @@ test("a process that was blocked says so", () => {
   const blocked = "this process was blocked for 55 s";
   assert.deepEqual(reasons, [undefined, blocked, blocked, undefined]);
   assert.match(lines.join("\n"), /^this process was blocked for 55 s, probably by a handler .*$/);
-});
-
-test("a node without a job queue is named, and keeps its connection", async () => {
-  const port = await freePort();
-  const server = new WebSocketServer({ port, host: "127.0.0.1" });
-  const frames = [];
-  server.on("connection", (socket) => {
-    socket.send(JSON.stringify({ type: "hello", protocol: 1, node: { id: "1", name: "old", version: "0.1.0" } }));
-    socket.on("message", (text) => frames.push(JSON.parse(text)));
-  });
-  const old = await connect({ url: `ws://127.0.0.1:${port}`, token: "any", log: () => {} });
-  const refused = { code: "oldNode", message: "node old runs apolo 0.1.0, which has no job queue; update it" };
-
-  await assert.rejects(old.jobs("mail").add("a"), refused);
-  await assert.rejects(old.work("mail", () => {}), refused);
-
-  await old.close();
-  server.close();
-  assert.deepEqual(frames, []);
 });
 
 test("a process that starts late gets the guilds that there are", async () => {

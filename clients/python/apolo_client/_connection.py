@@ -43,16 +43,12 @@ FAILURES_MAX = 10
 # Answers that repeating the request does not change.
 REFUSED_FOR_GOOD = (401, 404, 426)
 
-# Frames that end the connection if the node is older than its `hello` with `jobs`.
-ABOUT_JOBS = ("work", "done", "failed", "jobs")
-
 # In a frame whose data Python can't read, the reason takes the place of the data.
 UNREADABLE = "unreadable"
 
 
 @dataclass
 class Asked:
-    kind: str
     text: str
     answer: asyncio.Future[Frame]
     # It is sent again if the connection ends before the answer.
@@ -128,8 +124,6 @@ class Connection:
         self._token = token
         self._token_file = token_file
         self._outbox: Outbox | None = None
-        # The node's first frame.
-        self._hello: Frame = {}
         self._asked: dict[int, Asked] = {}
         self._ids = itertools.count(1)
         self._connected = asyncio.Event()
@@ -163,7 +157,7 @@ class Connection:
             raise ApoloError("overloaded", message)
         id = next(self._ids)
         answer: asyncio.Future[Frame] = asyncio.get_running_loop().create_future()
-        asked = self._asked[id] = Asked(frame["type"], encode({**frame, "id": id}), answer, repeats, changes)
+        asked = self._asked[id] = Asked(encode({**frame, "id": id}), answer, repeats, changes)
         try:
             self._send(asked)
             await asyncio.wait({answer}, timeout=timeout)
@@ -265,13 +259,14 @@ class Connection:
                     lines.extend(text.split("\n") if self._has_batches else [text])
                 frame = decode(lines.popleft())
                 if "type" not in frame:
-                    return "it answers like Discord's gateway: the node is an older one, or this is the wrong port"
+                    return "it answers like Discord's gateway: this is the wrong port"
                 if frame["type"] != "hello":
                     self._receive(frame, send)
                 elif self._stopping.is_set():
                     return reason
                 else:
-                    self._outbox, self._hello, self._is_leaving = outbox, frame, False
+                    self._outbox = outbox
+                    self._is_leaving = False
                     waiting = list(self._asked.values())
                     self._greet()
                     for asked in waiting:
@@ -304,11 +299,7 @@ class Connection:
             settle(asked, frame)
 
     def _send(self, asked: Asked) -> None:
-        if self._outbox and asked.kind in ABOUT_JOBS and not self._hello.get("jobs"):
-            name, version = self._hello["node"]["name"], self._hello["node"]["version"]
-            message = f"node {name} runs apolo {version}, which has no job queue; update it"
-            settle(asked, ApoloError("oldNode", message))
-        elif self._outbox and not self._is_leaving:
+        if self._outbox and not self._is_leaving:
             self._outbox.put_nowait(asked.text)
             asked.is_sent = True
 

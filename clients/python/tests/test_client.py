@@ -390,7 +390,7 @@ asyncio.run(main())"""
 
     async def test_a_change_whose_answer_is_lost_is_in_doubt(self) -> None:
         async def loses_answers(socket) -> None:
-            await socket.send(json.dumps({"type": "hello", "jobs": True}))
+            await socket.send(json.dumps({"type": "hello"}))
             await socket.recv()
             await socket.recv()
 
@@ -401,22 +401,6 @@ asyncio.run(main())"""
                 self.fails(cut.jobs("mail").add("a", once="a"), InDoubtError, "disconnected", "in doubt"),
                 self.fails(cut.jobs("mail").schedule("b", "0 9 * * *"), InDoubtError, "closed", "in doubt"),
             )
-
-    async def test_a_node_without_a_job_queue_is_named_and_keeps_its_connection(self) -> None:
-        frames = []
-
-        async def old_node(socket) -> None:
-            hello = {"type": "hello", "protocol": 1, "node": {"id": "1", "name": "old", "version": "0.1.0"}}
-            await socket.send(json.dumps(hello))
-            frames.extend([frame async for frame in socket])
-
-        host, port = free_address().split(":")
-        async with serve(old_node, host, int(port)), await connect(f"ws://{host}:{port}", token="any") as old:
-            message = "node old runs apolo 0.1.0, which has no job queue; update it"
-            await self.fails(old.jobs("mail").add("a"), ApoloError, "oldNode", message)
-            await self.fails(old.work("mail", print), ApoloError, "oldNode", message)
-
-        self.assertEqual(frames, [])
 
     async def test_a_process_that_starts_late_gets_the_guilds_that_there_are(self) -> None:
         listed, known, whole = set(), set(), asyncio.Event()
