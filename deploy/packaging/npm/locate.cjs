@@ -4,8 +4,7 @@ const { version, optionalDependencies } = require("./package.json");
 
 const hasMusl = process.platform === "linux" && !process.report.getReport().header.glibcVersionRuntime;
 const platform = `${process.platform}-${process.arch}${hasMusl ? "-musl" : ""}`;
-// The scope is chosen when the packages are published.
-const name = Object.keys(optionalDependencies).find((it) => it.endsWith(`/${platform}`));
+const name = `@apolo-gateway/${platform}`;
 
 function fail(why) {
   writeSync(2, `apolo: ${why}\n`);
@@ -20,7 +19,7 @@ function installedVersion() {
   }
 }
 
-if (name === undefined) fail(`there is no binary for ${platform}; build one with cargo`);
+if (!(name in optionalDependencies)) fail(`there is no binary for ${platform}; build one with cargo`);
 const installed = installedVersion();
 if (installed === null) {
   fail(
