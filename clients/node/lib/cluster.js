@@ -112,14 +112,15 @@ class Cluster extends GuildQueries {
   };
 
   /** @param {Frame} frame @param {Send} send */
-  #hear = async ({ type, id, event, shard, sender, timestamp, data }, send) => {
+  #hear = async (frame, send) => {
+    const { type, id, event, shard, sender, timestamp } = frame;
     if (type !== "request" && type !== "broadcast") return;
     const handler = this.#handlers.get(event);
     if (!handler) return send({ type: "noHandler", id });
     const isBroadcast = type === "broadcast";
     this.#running++;
     try {
-      const answer = await handler(data, { event, shard, sender, sentAt: new Date(timestamp), isBroadcast });
+      const answer = await handler(frame.data, { event, shard, sender, sentAt: new Date(timestamp), isBroadcast });
       send({ type: "response", id, data: isBroadcast ? null : answer });
     } catch (error) {
       send({ type: "error", id, error: textOf(error) });

@@ -167,11 +167,12 @@ class Apolo {
   }
 
   /** @param {Frame} frame @param {Send} send */
-  async #answer({ type, id, event, sender, receiver, data, timestamp }, send) {
+  async #answer(frame, send) {
+    const { type, id, event, sender, receiver, timestamp } = frame;
     try {
       if (this.#calls.size >= CALLS_MAX) throw new Error(`${CALLS_MAX} messages are being handled, the maximum`);
       const message = { event, sender, receiver, sentAt: new Date(timestamp), isBroadcast: type === "broadcast" };
-      const answer = await this.#handlers.get(event)?.handler(data, message);
+      const answer = await this.#handlers.get(event)?.handler(frame.data, message);
       send({ type: "response", id, receiver, data: answer });
     } catch (error) {
       send({ type: "error", id, receiver, error: textOf(error) });

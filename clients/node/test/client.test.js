@@ -418,10 +418,24 @@ test("a number comes back as that number, whatever its size", async () => {
   assert.equal(await apolo.request(0, "same", 1e18), 1e18);
 });
 
-test("digits from an older client are a number, unless they could be an id", async () => {
+test("digits from another language are a number, unless they could be an id or would be rounded", async () => {
   const read = parse("[10000000000000000,100000000000000000000,9007199254740993,1052630987654322000]");
 
   assert.deepEqual(read, [1e16, 1e20, "9007199254740993", "1052630987654322000"]);
+});
+
+test("data that is nested too deeply fails only its job", async () => {
+  const [failed, next] = [firstCall(), firstCall()];
+  const worker = await connect({ ...node.options, log: failed.call });
+  await worker.work("deep", next.call, { atOnce: 1 });
+
+  await node.command("jobs", "add", "deep", "deep", "[".repeat(30_000) + "]".repeat(30_000));
+  const line = await failed.called;
+  await apolo.jobs("deep").add("flat");
+
+  assert.match(line, /nested too deeply/);
+  assert.equal((await next.called).name, "flat");
+  await worker.close();
 });
 
 test("large scores and counts can be given as numbers, and written as JSON", async () => {
@@ -431,7 +445,7 @@ test("large scores and counts can be given as numbers, and written as JSON", asy
 
   const [top, count] = [await kv.leaderboard("xp").top(), await kv.increment("n", 1e16)];
 
-  assert.equal(JSON.stringify(top), `[{"member":"ada","score":${ns}},{"member":"bob","score":"${id}"}]`);
+  assert.equal(JSON.stringify(top), `[{"member":"ada","score":${ns}},{"member":"bob","score":${id}}]`);
   assert.equal(stringify({ data: top[1] }), `{"data":{"member":"bob","score":${id}}}`);
   assert.equal(count, 10n ** 16n);
   assert.equal(JSON.parse(JSON.stringify(await kv.entry("n"))).number, 1e16);
