@@ -5,6 +5,8 @@
 
 import { HandlerError } from "./errors.js";
 
+/** A reviver makes `JSON.parse` five times slower, and most texts have no number with so many digits. */
+const LONG_NUMBER = /[:,[]\s*-?\d{16}/;
 const WHOLE = /^-?\d+$/;
 
 /** Discord's oldest ids, of 2015, are above 2 * 10^16. */
@@ -25,6 +27,7 @@ function keepDigits(_key, value, { source = "" } = {}) {
 
 /** @param {string} text */
 export function parse(text) {
+  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
   try {
     return JSON.parse(text, keepDigits);
   } catch (error) {

@@ -429,7 +429,7 @@ test("data that is nested too deeply fails only its job", async () => {
   const worker = await connect({ ...node.options, log: failed.call });
   await worker.work("deep", next.call, { atOnce: 1 });
 
-  await node.command("jobs", "add", "deep", "deep", "[".repeat(30_000) + "]".repeat(30_000));
+  await node.command("jobs", "add", "deep", "deep", `${"[".repeat(30_000)}${2n ** 60n}${"]".repeat(30_000)}`);
   const line = await failed.called;
   await apolo.jobs("deep").add("flat");
 
