@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Connection } from "./connection.js";
 import { ApoloError, errorFrom, textOf, traceOf } from "./errors.js";
 import { GuildQueries } from "./guilds.js";
-import { count, millis, only, snowflake, text, wrong } from "./options.js";
+import { count, flag, millis, only, snowflake, text, wrong } from "./options.js";
 
 /** @import * as Api from "../index.js" */
 /** @import { Frame, Send } from "./connection.js" */
@@ -90,7 +90,7 @@ class Cluster extends GuildQueries {
     if (options !== undefined) only(options, ["timeout", "idempotent"]);
     if (typeof data === "function") throw wrong("data", "a value that JSON can express", data);
     const timeout = millis("timeout", options?.timeout);
-    const idempotent = options?.idempotent ? true : undefined;
+    const idempotent = flag("idempotent", options?.idempotent) || undefined;
     const frame = { type, shard, guild, event: text("event", event), sender: this.#held[0]?.[0], timeout, idempotent, data };
     return this.#connection.ask(frame, { timeout, repeats: idempotent });
   }

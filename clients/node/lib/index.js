@@ -4,7 +4,7 @@ import { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableErr
 import { errorFrom, textOf, traceOf } from "./errors.js";
 import { Queue, Workers, handledEvent } from "./jobs.js";
 import { Namespace } from "./kv.js";
-import { count, millis, only, text } from "./options.js";
+import { count, flag, millis, only, text } from "./options.js";
 
 export { connectCluster } from "./cluster.js";
 export { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableError };
@@ -67,7 +67,7 @@ class Apolo {
 
   /** @param {string} event @param {Api.Handler} handler @param {{ idempotent?: boolean }} [options] */
   registerHandler(event, handler, options) {
-    const idempotent = Boolean(only(options, ["idempotent"]).idempotent);
+    const idempotent = flag("idempotent", only(options, ["idempotent"]).idempotent);
     this.#handlers.set(event, { handler, idempotent });
     this.#connection.tell({ type: "register", events: [event], idempotent });
   }

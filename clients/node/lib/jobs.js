@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ApoloError, ConflictError, UnrecoverableError, textOf, traceOf } from "./errors.js";
 import { increment, put } from "./kv.js";
-import { count, millis, only, text, wrong } from "./options.js";
+import { count, flag, millis, only, text, wrong } from "./options.js";
 
 /** @import * as Api from "../index.js" */
 /** @import { Connection, Frame } from "./connection.js" */
@@ -39,9 +39,9 @@ function toAdd(queue, name, data, options) {
   const { delay, at, priority, attempts, once, oncePerEvent } =
     only(options, ["delay", "at", "priority", "attempts", "once", "oncePerEvent"]);
   if (priority !== undefined && !PRIORITIES.includes(priority)) throw wrong("priority", '"high", "normal" or "low"', priority);
-  if (typeof (oncePerEvent ?? false) !== "boolean") throw wrong("oncePerEvent", "true or false", oncePerEvent);
   const start = { delayMs: millis("delay", delay), at: date(at) };
-  const repetition = { attempts: count("attempts", attempts), once, oncePerEvent: oncePerEvent ? eventOrigin() : undefined };
+  const origin = flag("oncePerEvent", oncePerEvent) ? eventOrigin() : undefined;
+  const repetition = { attempts: count("attempts", attempts), once, oncePerEvent: origin };
   return { queue, name, data, priority, ...start, ...repetition };
 }
 
@@ -117,7 +117,7 @@ class JobEnd {
 class Again {
   /** @param {number} afterMs */
   constructor(afterMs) {
-    this.frame = { type: "failed", afterMs: millis("delay", Number(afterMs)) };
+    this.frame = { type: "failed", afterMs: millis("delay", afterMs ?? NaN) };
   }
 }
 

@@ -4,6 +4,7 @@
 // of jobs and messages, whose text a node passes on unchanged.
 
 import { HandlerError } from "./errors.js";
+import { wrong } from "./options.js";
 
 /** A reviver makes `JSON.parse` five times slower, and most texts have no number with so many digits. */
 const LONG_NUMBER = /[:,[]\s*-?\d{16}/;
@@ -41,14 +42,23 @@ function refuseDeepData() {
   throw new HandlerError("undecodable", "the data can't be read in Node.js: it is nested too deeply");
 }
 
+/** JSON would write `null` or `{}` for these, or leave them out. @param {unknown} value */
+function isLostInJson(value) {
+  if (typeof value === "number") return !Number.isFinite(value);
+  return typeof value === "function" || [Map, Set, Promise].some((kind) => value instanceof kind);
+}
+
 /**
  * A BigInt is written with all its digits. Outside of `data`, the node itself reads the numbers, and takes only digits
  * for whole ones.
- * @param {object} frame
+ * @param {{ type?: string }} frame
  */
 export function stringify(frame) {
+  // A handler may return anything by accident, as `(id) => cache.set(id, 1)` does.
+  const isStrict = frame.type !== "response";
   const inData = new Set();
   return JSON.stringify(frame, function (key, value) {
+    if (isStrict && isLostInJson(value)) throw wrong(key, "a value that JSON can express", value);
     if (typeof value === "bigint") return JSON.rawJSON(String(value));
     if (key !== "data" && !inData.has(this)) return value;
     if (typeof value === "object") inData.add(value);

@@ -1,9 +1,10 @@
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
+import { types } from "node:util";
 import { ApoloError, ConflictError } from "./errors.js";
 import { printable, whole } from "./json.js";
-import { millis, only } from "./options.js";
+import { count, millis, only, shown } from "./options.js";
 
 /** @import * as Api from "../index.js" */
 /** @typedef {(ask: object, options?: { timeout?: number, repeats?: boolean }) => Promise<any>} Ask */
@@ -21,7 +22,9 @@ const RENEW_AGAIN_MS = 100;
 
 /** @param {string | Uint8Array} value */
 function encode(value) {
-  return typeof value === "string" ? { text: value } : { hex: Buffer.from(value).toString("hex") };
+  if (typeof value === "string") return { text: value };
+  if (types.isUint8Array(value)) return { hex: Buffer.from(value).toString("hex") };
+  throw new TypeError(`a value must be a string or a Uint8Array, not ${shown(value)}: use JSON.stringify(value)`);
 }
 
 /** Text where the bytes are UTF-8. @param {Bytes} value */
@@ -163,6 +166,7 @@ class Leaderboard {
   }
 
   async top(most = 10) {
+    if (most !== Infinity) count("most", most);
     const scores = [];
     let after;
     do {

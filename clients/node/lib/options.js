@@ -24,8 +24,10 @@ const INSTEAD = new Map([
 ]);
 
 /** @param {string} name @param {string} wanted @param {unknown} value */
-export const wrong = (name, wanted, value) =>
-  new ApoloError("malformed", `\`${name}\` must be ${wanted}, not ${inspect(value, { maxStringLength: 40 })}`);
+export const wrong = (name, wanted, value) => new ApoloError("malformed", `\`${name}\` must be ${wanted}, not ${shown(value)}`);
+
+/** @param {unknown} value */
+export const shown = (value) => inspect(value, { maxStringLength: 40, maxArrayLength: 5, depth: 1 });
 
 /**
  * Returns the options, unless one of them is unknown.
@@ -56,6 +58,12 @@ export function count(name, value) {
   if (value === undefined || value === null) return undefined;
   if (typeof value === "number" && Number.isInteger(value) && value >= 0 && value <= COUNT_MAX) return value;
   throw wrong(name, "a whole number from 0 on", value);
+}
+
+/** Not set means false. @param {string} name @param {unknown} value */
+export function flag(name, value) {
+  if (typeof (value ?? false) !== "boolean") throw wrong(name, "true or false", value);
+  return value === true;
 }
 
 /** @param {string} name @param {unknown} value */

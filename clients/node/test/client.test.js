@@ -386,6 +386,34 @@ test("a computed delay is taken, and a wrong or unknown option is refused with i
   }
 });
 
+test("a value that is neither text nor bytes is refused, and the old one stays", async () => {
+  const kv = apolo.kv("values");
+  await kv.put("l", "old");
+
+  for (const value of [["ada", "bob"], { length: 2 }, new Float64Array(2), 5, null]) {
+    await assert.rejects(kv.put("l", value), { name: "TypeError", message: /JSON\.stringify/ });
+    await assert.rejects(kv.delete("l", { expected: { value } }), { name: "TypeError" });
+  }
+
+  assert.equal(await kv.get("l"), "old");
+});
+
+test("no argument is turned into another value", async () => {
+  const [queue, kv] = [apolo.jobs("coerced"), apolo.kv("coerced")];
+
+  for (const [call, message] of [
+    [() => queue.add("a", { users: new Set(["ada"]) }), /`users` must be a value that JSON can express/],
+    [() => queue.add("a", new Map([["ada", 1]])), /`data` must be a value that JSON/],
+    [() => queue.add("a", { user: Promise.resolve(1) }), /`user` must be a value that JSON/],
+    [() => apolo.broadcast("all", "a", { coins: NaN }), /`coins` must be a value that JSON/],
+    [() => kv.increment("n", NaN), /`by` must be/],
+    [() => kv.leaderboard("xp").top("5"), /`most` must be a whole number/],
+    [async () => apolo.registerHandler("a", () => {}, { idempotent: "false" }), /`idempotent` must be true or false/],
+  ]) {
+    await assert.rejects(call, { code: "malformed", message });
+  }
+});
+
 test("whole numbers beyond 2^53 keep their digits, or are refused", async () => {
   const [id, kv] = [1052630987654321987n, apolo.kv("digits")];
   const { call, called } = firstCall();

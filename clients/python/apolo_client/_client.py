@@ -13,7 +13,7 @@ from ._errors import ApoloError, ConflictError, error_from, text_of
 from ._handlers import log, result_of, start
 from ._jobs import AT_ONCE, JobHandler, Queue, Workers, handled_event
 from ._kv import Namespace
-from ._options import count, millis, text
+from ._options import count, flag, millis, text
 
 # Messages that are handled at once. A node sends at most 64 for each shard.
 CALLS_MAX = 1024
@@ -131,7 +131,7 @@ class Apolo:
 
     def register_handler(self, event: str, handler: Handler, *, idempotent: bool = False) -> None:
         """Handles messages of this name. An `idempotent` handler may run twice for one message."""
-        idempotent = bool(idempotent)
+        idempotent = flag("idempotent", idempotent)
         self._handlers[event] = handler, idempotent
         self._connection.tell({"type": "register", "events": [event], "idempotent": idempotent})
 

@@ -16,7 +16,7 @@ from ._connection import Connection, Frame, Send, data_of
 from ._errors import ApoloError, error_from, text_of
 from ._guilds import GuildQueries, Snowflake
 from ._handlers import log, result_of, start
-from ._options import count, millis, snowflake, text, wrong
+from ._options import count, flag, millis, snowflake, text, wrong
 
 GATEWAY_DEFAULT = "http://127.0.0.1:7420"
 # How often the library's sessions are looked at. Libraries have no common event for a new one.
@@ -119,7 +119,7 @@ class Cluster(GuildQueries):
 
     async def _send(self, frame: Frame, event: str, data: Any, timeout: float = 30.0, idempotent: bool = False) -> Any:
         frame.update(event=text("event", event), sender=self._held[0][0] if self._held else None, data=data)
-        frame.update(timeout=millis("timeout", timeout), idempotent=bool(idempotent))
+        frame.update(timeout=millis("timeout", timeout), idempotent=flag("idempotent", idempotent))
         return (await self._connection.ask(frame, timeout, repeats=idempotent))["data"]
 
     def _look_later(self, sessions: Sessions) -> None:

@@ -11,7 +11,7 @@ from ._connection import UNREADABLE, Connection, Frame
 from ._errors import ApoloError, ConflictError, UnrecoverableError, text_of
 from ._handlers import log, result_of, start
 from ._kv import Bytes, Expected, increment_ask, put_ask
-from ._options import count, millis, text, wrong
+from ._options import count, flag, millis, text, wrong
 
 AT_ONCE = 16
 BUSY = 0.1
@@ -67,7 +67,7 @@ class NewJob:
             if not isinstance(self.at, datetime):
                 raise wrong("at", "a datetime", self.at)
             job["at"] = millis("at", self.at.timestamp())
-        if self.once_per_event:
+        if flag("once_per_event", self.once_per_event):
             job["oncePerEvent"] = event_origin()
         return {**job, "priority": self.priority, "attempts": self.attempts, "once": self.once}
 

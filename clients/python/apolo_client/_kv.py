@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Any, Literal, Protocol, TypeVar, Union
 
 from ._errors import ApoloError, ConflictError
-from ._options import millis
+from ._options import count, millis
 
 # What a key must hold before a change: "anything", "absent", {"revision": 7} or {"value": "1"}.
 Expected = Union[Literal["anything", "absent"], dict[str, Any]]
@@ -69,7 +69,11 @@ Row = TypeVar("Row", Entry, Change)
 
 
 def encode(value: Bytes) -> dict[str, str]:
-    return {"text": value} if isinstance(value, str) else {"hex": value.hex()}
+    if isinstance(value, str):
+        return {"text": value}
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return {"hex": value.hex()}
+    raise TypeError(f"a value must be str or bytes, not {type(value).__name__}: use json.dumps(value)")
 
 
 def decode(value: dict[str, str]) -> Bytes:
@@ -189,6 +193,7 @@ class Leaderboard:
 
     async def top(self, most: int = 10) -> list[Score]:
         """The highest scores."""
+        count("most", most)
         scores: list[Score] = []
         after = None
         while True:

@@ -28,15 +28,22 @@ def millis(name: str, seconds: Any) -> int | None:
     if seconds is None:
         return None
     time: Any = seconds
-    if not isinstance(seconds, (numbers.Real, Decimal)) or abs(time) * 1000 > MILLIS_MAX or math.isnan(time):
+    is_number = isinstance(seconds, (numbers.Real, Decimal)) and not isinstance(seconds, bool)
+    if not is_number or abs(time) * 1000 > MILLIS_MAX or math.isnan(time):
         raise wrong(name, "a number of seconds", seconds)
     return max(0, int(round(time * 1000)))
 
 
 def count(name: str, value: int) -> int:
-    if not isinstance(value, int) or not 0 <= value <= COUNT_MAX:
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= COUNT_MAX:
         raise wrong(name, "a whole number from 0 on", value)
     return int(value)
+
+
+def flag(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise wrong(name, "True or False", value)
+    return value
 
 
 def text(name: str, value: str) -> str:

@@ -79,6 +79,16 @@ class ClientTest(unittest.IsolatedAsyncioTestCase):
             await awaitable
         self.assertEqual((type(raised.exception), raised.exception.code), (kind, code))
 
+    async def test_a_value_that_is_neither_text_nor_bytes_is_refused_and_the_old_one_stays(self) -> None:
+        kv = self.apolo.kv("values")
+        await kv.put("l", "old")
+
+        for value in (["ada", "bob"], 1.5, 5, None):
+            with self.assertRaisesRegex(TypeError, f"not {type(value).__name__}: use json.dumps"):
+                await kv.put("l", value)
+
+        self.assertEqual(await kv.get("l"), "old")
+
     async def test_messages_reach_one_receiver_or_all(self) -> None:
         news, shards = asyncio.Event(), set()
 
@@ -336,6 +346,8 @@ asyncio.run(main())"""
         self.assertIn("longer than a year", errors["years"])
         for call, message in [
             (jobs.add("a", delay=float("nan")), "`delay` must be a number of seconds"),
+            (jobs.add("a", delay=True), "`delay` must be a number of seconds"),
+            (jobs.add("a", once_per_event="no"), "`once_per_event` must be True or False"),
             (jobs.add("a", at=1_798_131_600), "`at` must be a datetime"),
             (jobs.add("a", attempts=-1), "attempts: invalid value"),
             (jobs.add("a", once_per_event=True), "only works in a handler of `subscribe`"),
