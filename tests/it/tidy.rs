@@ -129,6 +129,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("metrics_exporter_prometheus", &["telemetry"]),
     ("metrics_process", &["telemetry"]),
     ("procfs_core", &["system"]),
+    ("encoding_rs", &["model"]),
 ];
 
 /// The files in the crate's root: `lib`, with the overview and the public API, and `main`, with the exit code.

@@ -116,9 +116,7 @@ fn read(path: &Path) -> Result<Option<String>, String> {
         return Err(format!("it has {} bytes; the maximum is {FILE_BYTES_MAX}", found.len()));
     }
     let bytes = fs::read(path).map_err(|error| error.to_string())?;
-    text::decode(&bytes)
-        .or_else(|_| text::decode(String::from_utf8_lossy(&bytes).as_bytes()))
-        .map(Some)
+    text::decode_lossy(&bytes).map(Some)
 }
 
 /// The most likely token.

@@ -6,6 +6,8 @@
 
 use std::{fs::File, io::Read as _, path::Path};
 
+use encoding_rs::UTF_8;
+
 /// Reads a text file of at most `bytes_max` bytes.
 ///
 /// # Errors
@@ -29,40 +31,31 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
 ///
 /// # Errors
 ///
-/// The encoding is not recognised with certainty.
+/// The bytes are not text in one of these encodings.
 #[doc(hidden)]
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            let text = std::str::from_utf8(bytes).map_err(|error| {
-                let before = &bytes[..error.valid_up_to()];
-                let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-                format!("line {line} is not UTF-8; save the file as UTF-8")
-            })?;
-            text.to_owned()
-        }
-    };
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let before = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        let line = 1 + before.matches('\n').count();
+        return Err(format!("line {line} is not {}; save the file as UTF-8", encoding.name()));
+    }
+    with_plain_line_ends(&text)
+}
+
+/// The same, but malformed bytes become U+FFFD.
+pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<String, String> {
+    with_plain_line_ends(&UTF_8.decode(bytes).0)
+}
+
+fn with_plain_line_ends(text: &str) -> Result<String, String> {
     if text.contains('\0') {
         return Err(
             "it contains zero bytes, like UTF-16 without a byte-order mark; save the file as UTF-8"
                 .to_owned(),
         );
     }
-    Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, odd) = bytes.as_chunks();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    match text {
-        Ok(text) if odd.is_empty() => Ok(text),
-        _ => {
-            Err("it begins like UTF-16, but is not valid UTF-16; save the file as UTF-8".to_owned())
-        }
-    }
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Pairs of quotation marks that people and programs put around a value.

@@ -23,7 +23,7 @@ use apolo_ports::api::{
     QueuesView, ScheduleRow,
 };
 
-use apolo_base::model::{JobId, UnixMillis};
+use apolo_base::model::{JobId, UnixMillis, text};
 use apolo_consensus::state::jobs::{JobPriority, JobRate};
 
 #[derive(Args, Debug)]
@@ -386,11 +386,10 @@ fn data_of(text: String) -> Result<Box<RawValue>, CommandFailure> {
     })
 }
 
-/// Reads text. Programs on Windows end lines with CRLF, and some begin with a byte order mark.
 fn text_of(input: impl io::Read) -> Result<String, CommandFailure> {
-    let text = value_of(input)?.bytes().and_then(|bytes| String::from_utf8(bytes).ok());
-    let text = text.ok_or_else(|| CommandFailure::usage("the job's data is not text in UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let bytes = value_of(input)?.bytes().expect("the value was made from bytes");
+    text::decode(&bytes)
+        .map_err(|why| CommandFailure::usage(format!("can't read the job's data: {why}")))
 }
 
 impl Selection {
@@ -473,8 +472,9 @@ mod tests {
     fn json_from_windows_is_taken() {
         let text = text_of("\u{feff}{\r\n\"a\": 1}\r\n".as_bytes()).unwrap();
 
-        assert_eq!(data_of(text).unwrap().get(), "{\r\n\"a\": 1}");
-        assert!(text_of(&b"\xff\xfe{\0"[..]).unwrap_err().message().contains("UTF-8"));
+        assert_eq!(data_of(text).unwrap().get(), "{\n\"a\": 1}");
+        assert_eq!(text_of(&b"\xff\xfe{\0}\0"[..]).unwrap(), "{}");
+        assert!(text_of(&b"\"caf\xe9\""[..]).unwrap_err().message().contains("UTF-8"));
     }
 
     #[test]
