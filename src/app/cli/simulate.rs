@@ -224,7 +224,7 @@ fn scenario(path: &Path) -> Result<Scenario, CommandFailure> {
             .help("`apolo simulate --help` shows an example of a scenario.")
     };
     let text = text::read(path, SCENARIO_BYTES_MAX).map_err(wrong)?;
-    Scenario::parse(&text::without_fence(&text)).map_err(|error| wrong(error.to_string()))
+    Scenario::parse(&text).map_err(|error| wrong(error.to_string()))
 }
 
 /// Writes the certificate, and removes it when the result is dropped. An existing file may be a real one, so it stays.

@@ -26,23 +26,6 @@ pub(super) fn read(path: &Path, named: &Origin, errors: &mut Vec<ConfigError>) -
     }
 }
 
-/// Removes what copying from chats and web pages adds, such as typographic quotation marks. A valid file is not
-/// changed.
-fn as_typed(text: &str) -> String {
-    let text = text::without_fence(text);
-    if DeTable::parse(&text).is_ok() {
-        return text;
-    }
-    let typed = |letter| match letter {
-        '“' | '”' | '„' => '"',
-        '‘' | '’' => '\'',
-        '\u{a0}' | '\u{202f}' | '\u{3000}' => ' ',
-        letter => letter,
-    };
-    let typed: String = text.chars().map(typed).collect();
-    if DeTable::parse(&typed).is_ok() { typed } else { text }
-}
-
 /// Whether the text has lines such as `NAME=value`, for a shell or Docker.
 fn is_environment(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
@@ -55,15 +38,24 @@ fn is_environment(text: &str) -> bool {
     })
 }
 
+/// A character that TOML allows only in quotes, such as a no-break space. It often looks like a valid one.
+fn unquoted_letter(line: &str) -> Option<char> {
+    line.split(['"', '\'', '#']).next()?.chars().find(|letter| !letter.is_ascii())
+}
+
 pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Texts {
     let mut texts = Texts::new();
-    let text = &as_typed(text);
     let table = match DeTable::parse(text) {
         Ok(table) => table.into_inner(),
         Err(error) => {
             // The parser's own message quotes the line, which may contain a secret.
             let line = error.span().map_or(1, |span| line_of(text, span.start));
             let mut reason = format!("line {line}: {}", error.message());
+            if let Some(letter) = text.lines().nth(line - 1).and_then(unquoted_letter) {
+                let code = u32::from(letter);
+                reason +=
+                    &format!("; the line has the character U+{code:04X} outside plain quotes");
+            }
             if is_environment(text) {
                 reason.push_str(
                     "; it looks like a .env file: load it into the environment instead (`set -a; . FILE`, or Docker's --env-file)",
@@ -168,12 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn code_fences_curly_quotes_and_comments_in_pasted_text_are_tolerated() {
-        for text in ["```toml\nname = 'a'\n```", "name =\u{a0}“a”", "name = 'a'  # the first"] {
-            let (texts, errors) = parsed(text);
+    fn code_fences_and_curly_quotes_are_refused_with_their_line_and_cause() {
+        for (line, cause) in
+            [("```", "expected `=`"), ("name = “a”", "U+201C"), ("name =\u{a0}'a'", "U+00A0")]
+        {
+            let (texts, errors) = parsed(&format!("expect = 3\n{line}"));
 
-            assert!(errors.is_empty(), "{errors:?}");
-            assert_eq!(texts["name"].0, "a", "{text}");
+            assert!(texts.is_empty());
+            assert!(errors[0].contains("line 2") && errors[0].contains(cause), "{errors:?}");
         }
     }
 

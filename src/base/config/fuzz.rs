@@ -12,7 +12,7 @@ pub fn settings(bytes: &[u8]) {
     let mut errors = Vec::new();
     let texts = file::parse(Path::new("apolo.toml"), &text, &mut errors);
     assert!(errors.iter().all(|error| !error.to_string().is_empty()));
-    let _ = text::secret(&text, &["DISCORD_TOKEN"]).map(Token::parse);
+    let _ = Token::parse(&text);
     let _ = super::dot_env::variables(&text, &super::Environment::default());
 
     let mut config = Config::default();

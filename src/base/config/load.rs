@@ -92,13 +92,12 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
     }
 }
 
-/// Sets a value. If it is refused, it is tried again with full-width characters replaced, and without a comment at its
-/// end, because Docker's --env-file treats a comment as a part of the value.
+/// Sets a value. If it is refused, it is tried again without a comment at its end, because Docker's --env-file treats a
+/// comment as a part of the value.
 fn set(setting: &Setting, config: &mut Config, text: &str) -> Result<(), Invalid> {
-    (setting.set)(config, text).or_else(|invalid| {
-        let plain = text::half_width(text);
-        let plain = plain.split_once(" #").map_or(&*plain, |(value, _)| text::trimmed(value));
-        if plain == text { Err(invalid) } else { (setting.set)(config, plain).map_err(|_| invalid) }
+    (setting.set)(config, text).or_else(|invalid| match text.split_once(" #") {
+        Some((value, _)) => (setting.set)(config, text::trimmed(value)).map_err(|_| invalid),
+        None => Err(invalid),
     })
 }
 

@@ -18,8 +18,7 @@ pub(super) const BOT_TOKEN: &str = "APOLO_BOT_TOKEN";
 /// only read from a file.
 pub(super) const JOIN_TOKEN: &str = "APOLO_JOIN_TOKEN";
 
-/// The maximum size of a file with a secret. A token has less than 100 bytes, but the file may contain other settings
-/// too.
+/// The maximum size of a file with a secret. A token has less than 100 bytes, so a larger file is the wrong one.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The variable to use instead, if `key` looks like a secret. `key` is from a file or a flag.
@@ -51,15 +50,13 @@ pub(super) fn read(
     match (given, path) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(ConfigError::SecretTwice { variable }),
-        (Some(given), None) => {
-            parse(given, variable, Origin::Environment(variable.to_owned())).map(Some)
-        }
+        (Some(given), None) => parse(given, Origin::Environment(variable.to_owned())).map(Some),
         (None, Some(path)) => {
             let path = PathBuf::from(path);
             let read = text::read(&path, FILE_BYTES_MAX);
             let origin = Origin::SecretFile { variable: from_file, path };
             match read {
-                Ok(text) => parse(&text, variable, origin).map(Some),
+                Ok(text) => parse(&text, origin).map(Some),
                 Err(reason) => {
                     let problem = format!("can't be read: {reason}");
                     Err(ConfigError::Secret { origin, problem })
@@ -80,11 +77,18 @@ pub(super) fn origin(environment: &Environment, variable: &str) -> Option<Origin
     Some(Origin::SecretFile { variable: from_file, path })
 }
 
-fn parse(text: &str, variable: &'static str, origin: Origin) -> Result<Token, ConfigError> {
-    let names: &[&str] = if variable == DISCORD_TOKEN { BOT_TOKEN_NAMES } else { &[variable] };
-    let token = text::secret(text, names).and_then(|secret| {
-        let problem = || "contains white space, or characters other than ASCII".to_owned();
-        Token::parse(secret).ok_or_else(problem)
-    });
-    token.map_err(|problem| ConfigError::Secret { origin, problem })
+fn parse(text: &str, origin: Origin) -> Result<Token, ConfigError> {
+    let text = text::trimmed(text);
+    // A line of a `.env` file would pass as a token. The sign alone proves nothing, because Base64 ends with it.
+    let has_name = text
+        .split_once('=')
+        .is_some_and(|(name, _)| name.trim_end().to_ascii_uppercase().ends_with("TOKEN"));
+    let problem = match Token::parse(text) {
+        _ if has_name => "has a variable's name before the token",
+        Some(token) => return Ok(token),
+        None if text.is_empty() => "is empty",
+        None if text.contains('\n') => "has several lines",
+        None => "contains white space, or characters other than ASCII",
+    };
+    Err(ConfigError::Secret { origin, problem: problem.to_owned() })
 }

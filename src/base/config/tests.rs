@@ -154,6 +154,22 @@ fn the_token_comes_from_the_environment_or_a_mounted_file() {
 }
 
 #[test]
+fn a_token_with_more_than_quotes_around_it_is_refused_with_the_cause() {
+    for (text, cause) in [
+        ("DISCORD_TOKEN=s3cret", "a variable's name"),
+        ("export token = 's3cret'", "a variable's name"),
+        ("```\ns3cret\n```", "several lines"),
+        ("“s3cret”", "other than ASCII"),
+    ] {
+        let error = errors_of(&environment(&[("DISCORD_TOKEN", text)]));
+
+        assert!(error.contains(cause) && !error.contains("s3cret"), "{error}");
+    }
+    let padded = load(&environment(&[("APOLO_API_TOKEN", " 'YQ==' ")])).unwrap().config;
+    assert_eq!(padded.api_token.unwrap().expose(), "YQ==");
+}
+
+#[test]
 fn no_output_shows_a_secret() {
     let secret = "MTk4NjIy.s3cret";
     let variables = [("DISCORD_TOKEN", secret), ("APOLO_API_TOKEN", secret)];

@@ -1,8 +1,7 @@
 //! Reads text from files and variables that people have written.
 //!
-//! Settings and tokens come from Windows editors, PowerShell, `docker --env-file`, copied `.env` lines and chat
-//! messages. The functions here remove what these add. If a text is ambiguous, the error names the cause, but never
-//! repeats the text, which may be a secret.
+//! Settings and tokens come from Windows editors, PowerShell and `docker --env-file`. The functions here remove what
+//! these add. An error names the cause, but never repeats the text, which may be a secret.
 
 use std::{fs::File, io::Read as _, path::Path};
 
@@ -58,16 +57,13 @@ fn with_plain_line_ends(text: &str) -> Result<String, String> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Pairs of quotation marks that people and programs put around a value.
-const QUOTES: [(char, char); 6] =
-    [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('„', '“'), ('‘', '’')];
-
-/// Removes white space, byte-order marks and a pair of quotation marks around a value.
-pub(crate) fn trimmed(text: &str) -> &str {
+/// Removes white space, byte-order marks and a pair of plain quotation marks around a value.
+#[doc(hidden)]
+pub fn trimmed(text: &str) -> &str {
     let mut text = text.trim_matches(is_blank);
-    for (open, close) in QUOTES {
-        let inner = text.strip_prefix(open).and_then(|rest| rest.strip_suffix(close));
-        if let Some(inner) = inner.filter(|inner| !inner.contains([open, close])) {
+    for quote in ['"', '\'', '`'] {
+        let inner = text.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
+        if let Some(inner) = inner.filter(|inner| !inner.contains(quote)) {
             text = inner.trim_matches(is_blank);
         }
     }
@@ -80,88 +76,9 @@ fn is_blank(letter: char) -> bool {
         || matches!(letter, '\u{feff}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
 }
 
-/// Replaces full-width letters, digits and signs, as East Asian keyboards write them, with the usual ones.
-pub(crate) fn half_width(text: &str) -> String {
-    let half = |letter: char| match letter {
-        '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(letter) - 0xfee0).unwrap_or(letter),
-        '\u{3000}' => ' ',
-        _ => letter,
-    };
-    text.chars().map(half).collect()
-}
-
-/// Removes the fence that a chat message or README has around its code. All other lines keep their numbers.
-#[doc(hidden)]
-pub fn without_fence(text: &str) -> String {
-    let is_fence = |line: &&str| line.trim_start().starts_with("```");
-    if !text.lines().any(|line| is_fence(&line)) {
-        return text.to_owned();
-    }
-    let lines = text.lines().map(|line| if is_fence(&line) { "" } else { line });
-    lines.map(|line| format!("{line}\n")).collect()
-}
-
-/// Finds the secret in a text that may contain more: a line such as `DISCORD_TOKEN="…"`, possibly among others, in the
-/// syntax of `.env` files, shells, PowerShell, YAML or JSON. `names` are the possible names of the secret.
-///
-/// # Errors
-///
-/// What the text contains instead, in words that follow its origin.
-#[doc(hidden)]
-pub fn secret<'a>(text: &'a str, names: &[&str]) -> Result<&'a str, String> {
-    let is_content = |line: &&str| {
-        !line.is_empty()
-            && !line.starts_with('#')
-            && !line.trim_matches('`').is_empty()
-            && !line.starts_with("```")
-    };
-    let lines = || text.lines().map(|line| line.trim_matches(is_blank)).filter(is_content);
-    let mut named = lines().filter_map(|line| assigned(line, names));
-    if let Some(first) = named.next() {
-        return if named.any(|other| other != first) {
-            Err(format!("names {} more than once, with different values", names[0]))
-        } else {
-            Ok(first)
-        };
-    }
-    let mut all = lines();
-    match (all.next(), all.count()) {
-        (None, _) => Err("is empty".to_owned()),
-        (Some(line), 0) => Ok(alone(line)),
-        (Some(_), more) => {
-            Err(format!("has {} lines, none of which begins with {}=", more + 1, names[0]))
-        }
-    }
-}
-
-/// The value of a line that assigns one to any of `names`.
-fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
-    let (name, value) = line.split_once(['=', ':'])?;
-    let name = name.trim_matches(is_blank);
-    let name = ["export ", "set ", "ENV ", "- "]
-        .iter()
-        .find_map(|word| name.strip_prefix(word))
-        .unwrap_or(name);
-    // PowerShell's `$env:NAME = …` has a colon before its name.
-    let (name, value) = match name {
-        "$env" => value.split_once('=')?,
-        name => (name, value),
-    };
-    let name = trimmed(name);
-    names.iter().any(|known| known.eq_ignore_ascii_case(name)).then(|| alone(value))
-}
-
-/// Removes a comment, the comma or semicolon of a list, and quotation marks.
-fn alone(text: &str) -> &str {
-    let text = [" #", "\t#"].iter().fold(text, |text, it| text.split(it).next().unwrap_or(text));
-    trimmed(text.trim_matches(is_blank).trim_end_matches([',', ';']))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const NAMES: &[&str] = &["DISCORD_TOKEN", "TOKEN"];
 
     fn utf16_le(text: &str) -> Vec<u8> {
         let units = text.encode_utf16().flat_map(u16::to_le_bytes);
@@ -198,49 +115,12 @@ mod tests {
 
     #[test]
     fn quotes_and_invisible_characters_around_a_value_are_trimmed() {
-        for text in [
-            "data",
-            "data\r",
-            " 'data' ",
-            "\"data\"",
-            "“data”",
-            "\u{feff}data\u{200b}",
-            "\u{a0}data\t\n",
-        ] {
+        for text in
+            ["data", "data\r", " 'data' ", "\"data\"", "\u{feff}data\u{200b}", "\u{a0}data\t\n"]
+        {
             assert_eq!(trimmed(text), "data", "{text:?}");
         }
         assert_eq!(trimmed("'a','b'"), "'a','b'");
         assert_eq!(trimmed("it's"), "it's");
-    }
-
-    #[test]
-    fn a_secret_is_found_in_the_line_that_names_it() {
-        for text in [
-            "abc.def",
-            "abc.def # the shop's",
-            "\"abc.def\"",
-            "```\nabc.def\n```",
-            "DISCORD_TOKEN=abc.def",
-            "export DISCORD_TOKEN='abc.def'",
-            "$env:DISCORD_TOKEN = \"abc.def\"",
-            "# bot\nCLIENT_ID=7\nTOKEN=abc.def\n",
-            "{\n  \"clientId\": \"7\",\n  \"token\": \"abc.def\",\n}",
-        ] {
-            assert_eq!(secret(text, NAMES), Ok("abc.def"), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_text_that_may_hold_several_secrets_holds_none_and_is_not_repeated() {
-        for text in ["", "\n# nothing\n", "s3cret\ns4cret", "TOKEN=s3cret\nDISCORD_TOKEN=s4cret"] {
-            let problem = secret(text, NAMES).unwrap_err();
-
-            assert!(!problem.contains("cret"), "{problem}");
-        }
-    }
-
-    #[test]
-    fn letters_of_full_width_are_the_same_letters() {
-        assert_eq!(half_width("ｊｓｏｎ　１"), "json 1");
     }
 }

@@ -210,7 +210,5 @@ fn token(path: &Path) -> Result<JoinToken, NodeError> {
     let wrong = |problem: String| NodeError::JoinToken { path: path.to_owned(), problem };
     let text = text::read(path, TOKEN_BYTES_MAX);
     let text = text.map_err(|reason| wrong(format!("it can't be read: {reason}")))?;
-    let token = text::secret(&text, &["APOLO_JOIN_TOKEN", "JOIN_TOKEN"]);
-    let token = token.map_err(|problem| wrong(format!("it {problem}")))?;
-    token.parse().map_err(|error: JoinTokenError| wrong(error.to_string()))
+    text::trimmed(&text).parse().map_err(|error: JoinTokenError| wrong(error.to_string()))
 }
