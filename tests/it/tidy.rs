@@ -129,6 +129,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("metrics_exporter_prometheus", &["telemetry"]),
     ("metrics_process", &["telemetry"]),
     ("procfs_core", &["system"]),
+    ("deno_dotenv", &["config"]),
+    ("sys_traits", &["config"]),
     ("encoding_rs", &["model"]),
 ];
 

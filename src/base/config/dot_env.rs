@@ -1,14 +1,17 @@
 //! Finds the bot's token and the webhook's settings in the bot's `.env` file.
 //!
-//! The syntax is that of dotenv for Node.js and of python-dotenv: the last assignment counts, a quoted value may have
-//! several lines, and `#` ends an unquoted one. `${NAME}`, `${NAME:-default}` and `$NAME` are expanded. A line that is no
-//! assignment is skipped, so another program's setting never hides the token.
+//! The syntax is that of `--env-file` in Node.js and Deno: the last assignment counts, a quoted value may have several
+//! lines, and `#` ends an unquoted one. `${NAME}` and `$NAME` are expanded. A line that is no assignment is skipped.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    ffi::{OsStr, OsString},
     fs,
     path::{self, Path},
 };
+
+use sys_traits::BaseEnvVar;
 
 use super::{
     Config, ConfigError, Environment, NotifyUrl, Origin, SECRETS, SETTINGS, WrongMention,
@@ -19,7 +22,7 @@ use crate::model::{Mention, Token, text};
 /// The largest file that is read. Some hold certificates.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A value is expanded no further than this, because each line could double it. A token has less than 100 bytes.
+/// A reference to a longer value stands for nothing, because each line could double it. A token has less than 100 bytes.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// The beginnings of other tokens with three parts: JSON Web Tokens, and those of `SendGrid` and Mapbox.
@@ -40,7 +43,7 @@ pub fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigErro
         let names = BOT_TOKEN_NAMES.join(", ");
         let found = text.map_or_else(
             || "does not exist".to_owned(),
-            |_| format!("has no Discord token in {names}"),
+            |_| format!("has no Discord token in {names}, written as NAME=value"),
         );
         let unfilled = unfilled(&variables, environment);
         let unfilled = unfilled.map(|(name, why)| format!(" {name} is {why}.")).unwrap_or_default();
@@ -138,7 +141,11 @@ fn unfilled(
 ) -> Option<(&'static str, &'static str)> {
     BOT_TOKEN_NAMES.iter().find_map(|name| match value_of(name, variables, environment)? {
         "" => Some((*name, "empty")),
-        value => value.starts_with(ENCRYPTED).then_some((*name, "encrypted")),
+        value if value.starts_with(ENCRYPTED) => Some((*name, "encrypted")),
+        value if Token::parse(value).is_none() => {
+            Some((*name, "no token: it has white space, or characters other than ASCII"))
+        }
+        _ => None,
     })
 }
 
@@ -179,73 +186,30 @@ pub fn is_real(value: &str) -> bool {
 }
 
 /// The variables that a file assigns.
-pub(super) fn variables(mut rest: &str, environment: &Environment) -> BTreeMap<String, String> {
-    let mut variables = BTreeMap::<String, String>::new();
-    while !rest.is_empty() {
-        if let Some((name, after_name)) = split_name(rest) {
-            let value;
-            (value, rest) = split_value(after_name);
-            let value = expand(value, |name| {
-                environment
-                    .value(name)
-                    .ok()
-                    .flatten()
-                    .or_else(|| variables.get(name).map(String::as_str))
-            });
-            variables.insert(name.to_owned(), value);
-        }
-        rest = rest.split_once('\n').map_or("", |(_, next)| next);
-    }
-    variables
-}
-
-/// The name that the first line assigns to, and all text after the sign.
-fn split_name(text: &str) -> Option<(&str, &str)> {
-    let text = text.strip_prefix("$env:").unwrap_or(text);
-    let sign = text.find(['=', ':', '\n']).filter(|at| !text[*at..].starts_with('\n'))?;
-    let name = match text::trimmed(&text[..sign]).split_whitespace().collect::<Vec<_>>()[..] {
-        [name] | ["export" | "set" | "ENV" | "-", name] => text::trimmed(name),
-        _ => return None,
-    };
-    let is_name = !name.is_empty() && name.chars().all(|it| is_in_name(it) || ".-".contains(it));
-    is_name.then(|| (name, &text[sign + 1..]))
-}
-
-/// The value at the beginning of the text, and the text after it.
-fn split_value(text: &str) -> (&str, &str) {
-    let text = text.trim_start_matches([' ', '\t']);
-    let end_of = |text: &str| text.find(['#', '\n']).unwrap_or(text.len());
-    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
-        let inner = text.strip_prefix(quote)?;
-        let (end, _) = inner.match_indices(quote).find(|(at, _)| !inner[..*at].ends_with('\\'))?;
-        let after = &inner[end + 1..];
-        after[..end_of(after)].trim().is_empty().then_some((&inner[..end], after))
+pub(super) fn variables(text: &str, environment: &Environment) -> BTreeMap<String, String> {
+    // After `NAME= ` with a space at its end, the parser would take the next line as the value.
+    let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let known = KnownVariables { environment, written: RefCell::default() };
+    deno_dotenv::parse_env_content_with_substitution_hook(&known, &text, &mut |name, value| {
+        known.written.borrow_mut().insert(name.trim().to_owned(), value.to_owned());
     });
-    let (value, after) = quoted.unwrap_or_else(|| text.split_at(end_of(text)));
-    (text::trimmed(value.trim_end().trim_end_matches([',', ';'])), after)
+    known.written.into_inner()
 }
 
-/// Replaces references to variables with their values, or with nothing.
-fn expand<'a>(mut rest: &'a str, value_of: impl Fn(&str) -> Option<&'a str>) -> String {
-    let mut expanded = String::new();
-    while let Some((before, after)) = rest.split_once('$') {
-        let braced = after.strip_prefix('{').map(|it| it.split_once('}').unwrap_or((it, "")));
-        let reference;
-        (reference, rest) = braced.unwrap_or_else(|| {
-            after.split_at(after.find(|it| !is_in_name(it)).unwrap_or(after.len()))
-        });
-        let (name, default) = reference.split_once('-').unwrap_or((reference, ""));
-        let value = value_of(name.trim_end_matches(':')).filter(|it| !it.is_empty());
-        expanded.extend([before, value.unwrap_or(default)]);
-        if expanded.len() > VALUE_BYTES_MAX {
-            return String::new();
-        }
+/// The variables that a value may refer to: those of the environment, and then those of the lines above it.
+struct KnownVariables<'a> {
+    environment: &'a Environment,
+    written: RefCell<BTreeMap<String, String>>,
+}
+
+impl BaseEnvVar for KnownVariables<'_> {
+    fn base_env_var_os(&self, name: &OsStr) -> Option<OsString> {
+        let name = name.to_str()?;
+        let written = self.written.borrow();
+        let set = self.environment.value(name).ok().flatten();
+        let value = set.or_else(|| written.get(name).map(String::as_str))?;
+        Some(if value.len() > VALUE_BYTES_MAX { OsString::new() } else { value.into() })
     }
-    expanded + rest
-}
-
-const fn is_in_name(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || letter == '_'
 }
 
 #[cfg(test)]
@@ -270,11 +234,12 @@ mod tests {
             "TOKEN=x.y.z\nDISCORD_BOT_TOKEN=a.b.c",
             "DISCORD_TOKEN=old\nDISCORD_TOKEN=a.b.c\t# it's new",
             "DISCORD_TOKEN=a.b.c#mine",
-            "no assignment\nexport\ttoken: \"a.b.c\"# \"mine\"",
-            "X=b\nDISCORD_TOKEN=\"a.${X}.${UNSET:-c}\"",
+            "no assignment\nexport token=\"a.b.c\"# \"mine\"",
+            "X=b\nDISCORD_TOKEN=\"a.${X}.${UNSET}c\"",
             "SET=x.y.z\nDISCORD_TOKEN=$SET",
-            "DISCORD_TOKEN=a.b.c\nHELP=\"write \\\"\nDISCORD_TOKEN=yours\n\"",
-            "OPEN=\"never closed\nDISCORD_TOKEN=\"a.b.c\"",
+            "DISCORD_TOKEN=a.b.c\nHELP=\"write\nDISCORD_TOKEN=yours\n\"",
+            "STATUS=it's on\nDISCORD_TOKEN='a.b.c'",
+            "PREFIX= \nDISCORD_TOKEN=a.b.c",
         ] {
             assert_eq!(found(text).as_deref(), Some("a.b.c"), "{text}");
         }
@@ -288,6 +253,7 @@ mod tests {
             "TOKEN=eyJ.b.c",
             "TOKEN=SG.b.c",
             "DISCORD_TOKEN=",
+            "DISCORD_TOKEN= \nDATABASE=secret",
             "DISCORD_TOKEN=${UNSET}",
             "DISCORD_TOKEN=encrypted:abc",
         ] {
@@ -305,6 +271,7 @@ mod tests {
             ("", Some(("DISCORD_BOT_TOKEN", "")), "DISCORD_BOT_TOKEN is empty"),
             ("BOT_TOKEN=${UNSET}", None, " BOT_TOKEN is empty"),
             ("DISCORD_TOKEN=encrypted:abc", None, "DISCORD_TOKEN is encrypted"),
+            ("DISCORD_TOKEN=“a.b.c”", None, "DISCORD_TOKEN is no token"),
         ] {
             let beside = |other: &str| {
                 fs::write(&path, format!("{line}\nTOKEN={other}")).unwrap();
