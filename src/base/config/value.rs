@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
 
+use parse_size::UnitSystem;
 use tracing_subscriber::EnvFilter;
 use url::Url;
 
@@ -146,23 +147,18 @@ pub(super) fn span(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, 
 
 /// A number of bytes, with a unit as Kubernetes or Docker write it: `32MiB`, `32Mi`, `32MB`, `32m` or `1.5G`.
 pub(super) fn size(text: &str, range: RangeInclusive<u64>) -> Result<u64, Invalid> {
-    let (number, unit) = text
-        .split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
-    let unit: u64 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "ki" | "kib" => 1 << 10,
-        "m" | "mi" | "mib" => 1 << 20,
-        "g" | "gi" | "gib" => 1 << 30,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        _ => return Err(Invalid::new("is not a number with a unit such as MiB")),
-    };
-    let number: f64 = number.parse().map_err(|_| Invalid::new("is not a size"))?;
-    // This is exact up to 8 PiB, and saturates.
-    let bytes = Some((number * unit as f64).round() as u64).filter(|bytes| range.contains(bytes));
-    let (least, most) = (shown_size(*range.start()), shown_size(*range.end()));
-    bytes.ok_or_else(|| Invalid::new(format!("is not between {least} and {most}")))
+    // `32MB` is decimal. `32m` is binary, as in Docker, and so is every unit with an `i`.
+    let units = if text.ends_with(['b', 'B']) { UnitSystem::Decimal } else { UnitSystem::Binary };
+    let bytes = parse_size::Config::new()
+        .with_unit_system(units)
+        .parse_size(text)
+        .map_err(|_| Invalid::new("is not a number with a unit such as MiB"))?;
+    if range.contains(&bytes) {
+        return Ok(bytes);
+    }
+    let least = shown_size(*range.start());
+    let most = shown_size(*range.end());
+    Err(Invalid::new(format!("is not between {least} and {most}")))
 }
 
 pub(super) fn shown_size(bytes: u64) -> String {
@@ -238,6 +234,18 @@ mod tests {
     fn spans_outside_their_bounds_are_refused() {
         for text in ["99", "2001", "1h", "-5", "", "18446744073709551616", "5 bananas"] {
             assert!(span(text, 100..=2_000).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_unit_such_as_mb_is_decimal() {
+        for text in ["32MiB", "32Mi", "32m", "32 M", "33554432"] {
+            assert_eq!(size(text, 0..=u64::MAX), Ok(32 << 20), "{text}");
+        }
+        assert_eq!(size("1.5G", 0..=u64::MAX), Ok(1_536 << 20));
+        assert_eq!(size("32MB", 0..=u64::MAX), Ok(32_000_000));
+        for text in ["", "MiB", "1,5G", "-1", "32 bananas"] {
+            assert!(size(text, 0..=u64::MAX).is_err(), "{text:?}");
         }
     }
 
