@@ -129,6 +129,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("metrics_exporter_prometheus", &["telemetry"]),
     ("metrics_process", &["telemetry"]),
     ("procfs_core", &["system"]),
+    ("shlex", &["cli"]),
     ("parse_size", &["config"]),
     ("deno_dotenv", &["config"]),
     ("sys_traits", &["config"]),

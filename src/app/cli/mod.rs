@@ -46,6 +46,7 @@ mod reshard;
 mod rest;
 mod run;
 mod shards;
+mod shell;
 mod ship;
 #[cfg(feature = "simulator")]
 mod simulate;

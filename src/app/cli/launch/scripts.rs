@@ -22,6 +22,7 @@ use tempfile::NamedTempFile;
 use uuid::Uuid;
 
 use super::parts;
+use crate::app::cli::shell::shell_word;
 use apolo_base::config::Environment;
 use apolo_base::log::warn;
 
@@ -171,8 +172,8 @@ fn files(own: &Environment) -> BTreeMap<PathBuf, String> {
     let folders = own.raw("PATH").into_iter().flat_map(split_paths);
     let programs = folders.flat_map(fs::canonicalize).flat_map(|it| entries(&it));
     for program in programs.filter(|it| is_runtime(it.as_os_str()) && it.is_file()) {
-        let quoted = program.to_string_lossy().replace('\'', r"'\''");
-        let shim = include_str!("shim.sh").replace("@PROGRAM@", &quoted);
+        let shim =
+            include_str!("shim.sh").replace("@PROGRAM@", &shell_word(&program.to_string_lossy()));
         files.entry(Path::new("bin").join(program.file_name().unwrap_or_default())).or_insert(shim);
     }
     files

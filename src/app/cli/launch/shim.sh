@@ -21,7 +21,7 @@ if [ -n "$APOLO_SCRIPTS" ] && { [ "${0##*/}" = node ] || [ "${0##*/}" = nodejs ]
         # A pipe can be read only once.
         if [ -f "${apolo_word#*=}" ] && grep -qs NODE_OPTIONS -- "${apolo_word#*=}"; then
           apolo_read='util.parseEnv(fs.readFileSync(process.argv[1], "utf8")).NODE_OPTIONS ?? process.argv[2]'
-          apolo_from_file=$(NODE_OPTIONS= '@PROGRAM@' -p "$apolo_read" -- "${apolo_word#*=}" "$apolo_from_file" </dev/null 2>/dev/null)
+          apolo_from_file=$(NODE_OPTIONS= @PROGRAM@ -p "$apolo_read" -- "${apolo_word#*=}" "$apolo_from_file" </dev/null 2>/dev/null)
         fi
         ;;
       --permission) apolo_options=--permission ;;
@@ -56,4 +56,4 @@ done
 PATH=${PATH%:}
 command -v "${0##*/}" >/dev/null && exec "${0##*/}" "$@"
 # The caller has looked this file up, and then changed the PATH.
-exec '@PROGRAM@' "$@"
+exec @PROGRAM@ "$@"

@@ -19,11 +19,12 @@ use tokio::process::Command;
 
 use super::{
     git::Git,
-    login::{LOAD_NVM, RUN_SCRIPT, SCRIPT_VARIABLE, quoted},
+    login::{LOAD_NVM, RUN_SCRIPT, SCRIPT_VARIABLE},
 };
 use crate::app::cli::{
     CommandFailure,
     output::{say, timestamp},
+    shell::shell_word,
 };
 use apolo_base::config::Environment;
 use apolo_base::model::UnixMillis;
@@ -52,11 +53,11 @@ pub(super) async fn hand_over(arguments: &[String]) -> Result<(), CommandFailure
     let cannot_start = |error| CommandFailure::failed(format!("can't start the run: {error}"));
     let program = env::current_exe().map_err(cannot_start)?;
     let folder = env::current_dir().map_err(cannot_start)?;
-    let words: Vec<_> = arguments.iter().map(|word| quoted(word)).collect();
+    let words: Vec<_> = arguments.iter().map(|word| shell_word(word)).collect();
     let script = format!(
         "{LOAD_NVM}; cd {} && exec {} ship {}",
-        quoted(&folder.to_string_lossy()),
-        quoted(&program.to_string_lossy()),
+        shell_word(&folder.to_string_lossy()),
+        shell_word(&program.to_string_lossy()),
         words.join(" ")
     );
     let mut shell = Command::new("/bin/sh");

@@ -15,27 +15,3 @@ pub(super) fn remote_command() -> String {
         "env {SCRIPT_VARIABLE}='{LOAD_NVM}; exec apolo ship --steps' $SHELL -l -c '{RUN_SCRIPT}'"
     )
 }
-
-/// A word that `sh` reads as it is.
-pub(super) fn quoted(word: &str) -> String {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_./:=@".contains(char);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::app::cli::ship::fixtures::sh;
-
-    #[test]
-    fn a_quoted_word_is_never_code() {
-        for word in ["node-1:/srv/bot", "", "npm ci && it's $(false) `x` \\ *", "~"] {
-            let printed = sh(".".as_ref(), &format!("printf '[%s]' {}", quoted(word)));
-
-            assert_eq!(printed, format!("[{word}]"));
-        }
-    }
-}

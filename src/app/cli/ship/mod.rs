@@ -39,7 +39,7 @@ use std::{
     time::Duration,
 };
 
-use super::{CommandFailure, configure::warn, output::say};
+use super::{CommandFailure, configure::warn, output::say, shell::shell_word};
 use address::MachineAddress;
 use git::Git;
 use link::Links;
@@ -165,7 +165,7 @@ fn refuse(refusal: Refusal) -> CommandFailure {
     let folder = env::current_dir().unwrap_or_default();
     let mut words = typed_arguments();
     words.extend(hosts.iter().map(|host| format!("{host}:{}", folder.display())));
-    let words: Vec<_> = words.iter().map(|word| login::quoted(word)).collect();
+    let words: Vec<_> = words.iter().map(|word| shell_word(word)).collect();
     // A failure's own lines are wrapped, and this one must stay whole.
     let line = format!("apolo ship {}", words.join(" "));
     let _ = writeln!(io::stderr().lock(), "{failure}{}", apolo_base::model::escaped(&line));

@@ -24,6 +24,7 @@ use super::{
     failure::USAGE,
     launch::bot_folder,
     output::say_bytes,
+    shell::shell_word,
     tips,
 };
 use apolo_base::config::{
@@ -31,7 +32,7 @@ use apolo_base::config::{
 };
 use apolo_base::model::{Token, escaped_lines};
 use places::Places;
-use unit::{Unit, is_plain, quoted};
+use unit::{Unit, quoted};
 
 const EXAMPLE: &str = "For example: apolo startup run -- npm start";
 
@@ -185,11 +186,8 @@ fn path_warning(program: &str, unit: &Unit) -> Option<String> {
 
 fn instructions(name: &str) -> String {
     let sudo = if geteuid().is_root() { "" } else { "sudo " };
-    let shell_word = |word: String| {
-        if is_plain(&word) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
-    };
     let again: Vec<_> =
-        env::args_os().map(|it| shell_word(it.to_string_lossy().into_owned())).collect();
+        env::args_os().map(|word| shell_word(&word.to_string_lossy()).into_owned()).collect();
     format!(
         "
 If the node runs already, stop it. Then install the service, and start it now and at every boot:

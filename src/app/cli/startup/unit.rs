@@ -72,8 +72,8 @@ impl Unit {
     }
 }
 
-/// Whether neither systemd nor a shell needs quotes around a word.
-pub(super) fn is_plain(word: &str) -> bool {
+/// Whether systemd needs no quotes around a word.
+fn is_plain(word: &str) -> bool {
     !word.is_empty()
         && word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=:,@+".contains(it))
 }
