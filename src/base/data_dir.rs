@@ -106,19 +106,36 @@ pub fn hide_from_git(directory: &Path, pattern: &str) {
     }
 }
 
-/// Replaces a file in the directory, whole or not at all. Only the node's user can read it. This blocks.
+/// The mode of a file that only its owner can read.
+pub const PRIVATE_MODE: u32 = 0o600;
+
+/// Replaces a file durably, whole or not at all. This blocks.
+///
+/// The bytes go to the name with `.new` first, so only one writer at a time may replace a file. The umask does not
+/// limit `mode`.
 ///
 /// # Errors
 ///
 /// If the file can't be written, or synced to the disk.
-pub fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let new = directory.join(format!("{name}.new"));
-    let mut file =
-        fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+pub fn replace_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let new = path.with_added_extension("new");
+    // A killed process may have left this file, with another mode.
+    let _ = fs::remove_file(&new);
+    let replaced = create_file(&new, bytes, mode).and_then(|()| fs::rename(&new, &path));
+    // On a full disk, a part of the file would take the last room.
+    replaced.inspect_err(|_| drop(fs::remove_file(&new)))?;
+    fs::File::open(path.parent().unwrap_or(&path))?.sync_all()
+}
+
+fn create_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let mut file = fs::File::options().write(true).create_new(true).mode(mode).open(path)?;
+    // Some file systems refuse to change a mode, so this is done only if the umask has removed a permission.
+    if file.metadata()?.permissions().mode() & mode != mode {
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+    }
     file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(new, directory.join(name))?;
-    fs::File::open(directory)?.sync_all()
+    file.sync_all()
 }
 
 /// Does work on files. Unlike a blocking task, a thread that hangs on the disk does not keep the process from ending.
@@ -186,4 +203,26 @@ pub fn is_ours(name: &str) -> bool {
         .contains(&name)
         || name.strip_suffix(".new").is_some_and(is_replaced)
         || name.starts_with(QUARANTINE_PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_file_has_its_mode_whatever_a_killed_writer_has_left() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a.json");
+        let left = folder.path().join("a.json.new");
+
+        for mode in [PRIVATE_MODE, 0o777] {
+            fs::write(&left, "a longer text").unwrap();
+
+            replace_file(&path, b"new", mode).unwrap();
+
+            assert_eq!(fs::read(&path).unwrap(), b"new");
+            assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode);
+            assert!(!left.exists());
+        }
+    }
 }

@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::precedent::key;
-use apolo_base::data_dir::{BOT_GOOD_STARTS, replace_file};
+use apolo_base::data_dir::{BOT_GOOD_STARTS, PRIVATE_MODE, replace_file};
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::{BotShard, Unpoisoned as _, whole_millis};
@@ -74,7 +74,7 @@ impl GoodStarts {
         let Some(data_dir) = &self.data_dir else { return Ok(()) };
         let data_dir = data_dir.lock().unpoisoned();
         let json = serde_json::to_vec(&*self.known.lock().unpoisoned())?;
-        replace_file(&data_dir, BOT_GOOD_STARTS, &json)
+        replace_file(&data_dir.join(BOT_GOOD_STARTS), &json, PRIVATE_MODE)
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::{sync::watch, time::timeout};
 use crate::cluster::Candidates;
 use crate::raft::ClusterMembers;
 use crate::transport::Transport;
-use apolo_base::data_dir::{KNOWN_MEMBERS, replace_file};
+use apolo_base::data_dir::{KNOWN_MEMBERS, PRIVATE_MODE, replace_file};
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
 use apolo_base::model::NodeId;
@@ -69,7 +69,7 @@ impl KnownMembers {
                 let directory = directory.clone();
                 let text = self.text();
                 let saving = spawn_blocking(move || {
-                    replace_file(&directory, KNOWN_MEMBERS, text.as_bytes())
+                    replace_file(&directory.join(KNOWN_MEMBERS), text.as_bytes(), PRIVATE_MODE)
                 });
                 match saving.await.expect("saving a file does not panic") {
                     Ok(()) => saved = self.clone(),

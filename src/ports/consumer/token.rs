@@ -1,15 +1,14 @@
 //! The token that consumers authenticate with.
 
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use thiserror::Error;
 
+use apolo_base::data_dir::{PRIVATE_MODE, replace_file};
 use apolo_base::model::{Token, text};
 
 /// The generated token's file in the data directory.
@@ -55,15 +54,6 @@ fn generate(path: &Path) -> io::Result<Token> {
         .fill(&mut bytes)
         .map_err(|_| io::Error::other("the system returned no random bytes"))?;
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    // The file is written under another name first, so that a crash does not leave half a token.
-    let new = path.with_extension("token.new");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    if let Some(directory) = path.parent() {
-        fs::File::open(directory)?.sync_all()?;
-    }
+    replace_file(path, text.as_bytes(), PRIVATE_MODE)?;
     Token::parse(&text).ok_or_else(|| io::Error::other("it contains no token"))
 }

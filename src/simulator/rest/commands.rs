@@ -1,12 +1,6 @@
 //! The slash commands that the bot registers. Simulated users then use them.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    io::{self, Write as _},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Arc};
 
 use axum::{
     Json, Router,
@@ -16,13 +10,13 @@ use axum::{
     routing::get,
 };
 use serde_json::{Value, json};
-use tempfile::NamedTempFile;
 
 use super::{invalid, no_content, ok, unknown};
 use crate::{
     core::{SimulatorCore, lock},
     world::new_id,
 };
+use apolo_base::data_dir::{PRIVATE_MODE, replace_file};
 use apolo_base::model::UnixMillis;
 
 /// How many commands an application may have in one scope (API docs, "Registering a Command").
@@ -83,9 +77,7 @@ impl Commands {
         let Some(path) = &self.file else { return Ok(()) };
         let folder = path.parent().unwrap_or(path);
         fs::create_dir_all(folder)?;
-        let mut file = NamedTempFile::new_in(folder)?;
-        file.write_all(&serde_json::to_vec(&Vec::from_iter(self.all.values()))?)?;
-        Ok(file.into_temp_path().persist(path)?)
+        replace_file(path, &serde_json::to_vec(&Vec::from_iter(self.all.values()))?, PRIVATE_MODE)
     }
 
     fn of(&self, scope: Scope) -> Value {

@@ -109,7 +109,7 @@ async fn the_first_error_and_the_events_outlast_failing_starts_a_kill_and_a_stop
 
     machines.stop(0, "TERM").await;
     fs::write(saved("output.json"), "{").unwrap();
-    fs::create_dir(saved("output.new")).unwrap();
+    fs::create_dir(saved("output.json.new")).unwrap();
     machines.start(0, run);
 
     until("the note", async || said(&machines.run(0, "apolo status")).contains("can't save its"))

@@ -7,10 +7,10 @@ use std::{
     collections::BTreeMap,
     env::{split_paths, temp_dir},
     ffi::{OsStr, OsString},
-    fs::{self, DirBuilder, Permissions},
+    fs::{self, DirBuilder, File},
     hash::{DefaultHasher, Hash as _, Hasher as _},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _},
+    io,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -18,12 +18,12 @@ use std::{
 };
 
 use rustix::process::geteuid;
-use tempfile::NamedTempFile;
 use uuid::Uuid;
 
 use super::parts;
 use crate::app::cli::shell::shell_word;
 use apolo_base::config::Environment;
+use apolo_base::data_dir::replace_file;
 use apolo_base::log::warn;
 
 /// The script for Node.js, Bun and Deno.
@@ -199,10 +199,10 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|found| found == text.as_bytes()) {
         return Ok(());
     }
-    let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-    file.write_all(text.as_bytes())?;
-    file.as_file().set_permissions(Permissions::from_mode(MODE))?;
-    Ok(file.into_temp_path().persist(path)?)
+    // Runs that start together write the same files, so they take turns. NFS can't lock a folder.
+    let folder = File::open(path.parent().unwrap_or(path))?;
+    let _ = folder.lock();
+    replace_file(path, text.as_bytes(), MODE)
 }
 
 fn before_own(
@@ -220,6 +220,8 @@ fn before_own(
 
 #[cfg(test)]
 mod tests {
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt as _};
+
     use tempfile::TempDir;
 
     use super::*;

@@ -4,15 +4,16 @@
 //! needs a new version. A file of another version is not read, and is replaced by the next write.
 
 use std::{
-    fs::{self, DirBuilder, File},
-    io::{self, ErrorKind, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs::{DirBuilder, File},
+    io::{self, ErrorKind, Read as _},
+    os::unix::fs::DirBuilderExt as _,
     path::Path,
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+use apolo_base::data_dir::{PRIVATE_MODE, replace_file};
 use apolo_base::model::DiskSpace;
 use apolo_consensus::store;
 
@@ -54,15 +55,13 @@ pub(super) fn write<T: Serialize>(path: &Path, entries: Vec<T>) -> io::Result<()
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let new = path.with_extension("new");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    let written = file.write_all(&bytes).and_then(|()| file.sync_data());
-    written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
+    replace_file(path, &bytes, PRIVATE_MODE)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::app::node::admin::logs::SavedProcess;
     use apolo_ports::timeline::TimelineEntry;

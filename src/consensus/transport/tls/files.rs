@@ -1,9 +1,9 @@
 //! The CA's files, `ca.crt` and `ca.key`.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
+    fs::{self, File},
+    io::{self, Read as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::Path,
 };
 
@@ -11,6 +11,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::AuthorityError;
+use apolo_base::data_dir::replace_file;
 use apolo_base::log::debug;
 use apolo_base::model::text;
 
@@ -46,8 +47,7 @@ pub(super) fn create(directory: &Path, certificate: &str, key: &str) -> Result<(
             return Err(AuthorityError::Exists { path });
         }
     }
-    write(directory, CERTIFICATES_NEW, certificate, CERTIFICATES_MODE)
-        .map_err(|reason| file_error(&directory.join(CERTIFICATES_NEW), reason))?;
+    replace(directory, CERTIFICATES_NEW, certificate, CERTIFICATES_MODE)?;
     replace(directory, KEY, key, KEY_MODE)?;
     finish(directory)
 }
@@ -121,23 +121,8 @@ pub(super) fn replace(
     text: &str,
     mode: u32,
 ) -> Result<(), AuthorityError> {
-    let (new, path) = (format!("{name}.new"), directory.join(name));
-    let written = write(directory, &new, text, mode)
-        .and_then(|()| fs::rename(directory.join(new), &path))
-        .and_then(|()| File::open(directory)?.sync_all());
-    written.map_err(|reason| file_error(&path, reason))
-}
-
-/// Creates a new file durably. An old one, left by a killed process, is removed first, because its mode may be wrong.
-fn write(directory: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
     let path = directory.join(name);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
+    replace_file(&path, text.as_bytes(), mode).map_err(|reason| file_error(&path, reason))
 }
 
 /// Encodes data in PEM format (RFC 7468).
@@ -175,7 +160,7 @@ mod tests {
             (KEY, &key, KEY_MODE),
         ];
         for (name, text, mode) in files.into_iter().take(steps) {
-            write(directory.path(), name, text, mode).unwrap();
+            replace(directory.path(), name, text, mode).unwrap();
         }
         directory
     }
@@ -197,7 +182,7 @@ mod tests {
     fn a_key_without_its_certificate_is_replaced_only_where_no_node_relies_on_it() {
         let directory = tempfile::tempdir().unwrap();
         // In version 0.1, a first start that was killed could leave this.
-        write(directory.path(), KEY, "half a k", KEY_MODE).unwrap();
+        replace(directory.path(), KEY, "half a k", KEY_MODE).unwrap();
 
         let refused = CertificateAuthority::create(directory.path(), NOW);
         let replaced = CertificateAuthority::create_anew(directory.path(), NOW);

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use apolo_base::codec;
-use apolo_base::data_dir::{FORMER_GUILDS, on_own_thread, replace_file};
+use apolo_base::data_dir::{FORMER_GUILDS, PRIVATE_MODE, on_own_thread, replace_file};
 use apolo_base::log::warn;
 use apolo_base::model::{GuildId, ShardShare, ShardTotal, Unpoisoned as _, shard_for_guild};
 use apolo_consensus::state::State;
@@ -156,7 +156,11 @@ fn read_file(data_dir: &Path) -> BTreeSet<GuildId> {
 /// Without guilds, there is no file.
 fn write_file(data_dir: &Path, guilds: &BTreeSet<GuildId>) -> io::Result<()> {
     if !guilds.is_empty() {
-        return replace_file(data_dir, FORMER_GUILDS, &codec::encode(VERSION, guilds));
+        return replace_file(
+            &data_dir.join(FORMER_GUILDS),
+            &codec::encode(VERSION, guilds),
+            PRIVATE_MODE,
+        );
     }
     match fs::remove_file(data_dir.join(FORMER_GUILDS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -2,8 +2,7 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
-    io::{self, Write as _},
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -11,10 +10,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::tree::Version;
 use crate::app::cli::ship::protocol::Commit;
+use apolo_base::data_dir::replace_file;
 
 const JOURNAL_FILE: &str = "apolo-ship.journal";
 const KEPT_FILE: &str = "apolo-ship.kept";
 const INDEX_LOCK_FILE: &str = "index.lock";
+
+/// Another user who may ship in this clone has to read the notes.
+const NOTE_MODE: u32 = 0o644;
 
 /// A checkout whose commit has not passed yet. It is complete once `HEAD` is `to`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -91,12 +94,6 @@ fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 
 /// A crash leaves the old note or the new one.
 fn write(path: &Path, note: &impl Serialize) -> Result<(), String> {
-    let draft = path.with_extension("new");
-    let written = || -> io::Result<()> {
-        let mut file = File::create(&draft)?;
-        file.write_all(&serde_json::to_vec(note)?)?;
-        file.sync_data()?;
-        fs::rename(&draft, path)
-    };
+    let written = || replace_file(path, &serde_json::to_vec(note)?, NOTE_MODE);
     written().map_err(|error| format!("can't write {}: {error}", path.display()))
 }
