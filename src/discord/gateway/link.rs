@@ -224,7 +224,7 @@ impl GatewayLink {
 fn failed(error: ReceiveMessageError) -> SocketRead {
     // `into_parts` drops the source.
     if matches!(error.kind(), ReceiveMessageErrorType::Reconnect) {
-        return SocketRead::NotConnected(format!("no connection: {}", cause_of(&error, None)));
+        return SocketRead::NotConnected(format!("no connection: {}", cause_of(&error)));
     }
     match error.into_parts().0 {
         ReceiveMessageErrorType::Compression => SocketRead::Uninflatable,

@@ -89,7 +89,7 @@ pub enum RestError {
         /// The requested path.
         path: &'static str,
         /// Why.
-        reason: &'static str,
+        reason: String,
     },
     /// The answer is not the expected JSON, for example an HTML page of a proxy or of Discord's edge.
     #[error("{path} sent an unreadable answer ({reason}): check DISCORD_API")]
@@ -226,7 +226,7 @@ impl DiscordRest {
     /// Whether its requests go through a proxy.
     #[must_use]
     pub fn has_proxy(&self) -> bool {
-        dial::Proxy::on_the_way_to(&self.base).is_some()
+        dial::proxy_host(&self.base).is_some()
     }
 
     /// Lets the answers set this clock.
@@ -305,7 +305,10 @@ impl DiscordRest {
         let authorization = format!("Bot {}", self.token.expose());
         let answer =
             self.client.get(url).header(AUTHORIZATION, authorization).send().await.map_err(
-                |error| unreachable(path, &error, dial::Proxy::on_the_way_to(&self.base)),
+                |error| RestError::Unreachable {
+                    path,
+                    reason: dial::cause_on_way_to(&self.base, &error),
+                },
             )?;
         let status = answer.status().as_u16();
         if status != 200 {
@@ -326,22 +329,14 @@ impl DiscordRest {
 
 async fn read(path: &'static str, mut answer: reqwest::Response) -> Result<Vec<u8>, RestError> {
     let mut body = Vec::new();
-    while let Some(chunk) = answer.chunk().await.map_err(|error| unreachable(path, &error, None))? {
+    let broken = |error| RestError::Unreachable { path, reason: dial::cause_of(&error) };
+    while let Some(chunk) = answer.chunk().await.map_err(broken)? {
         if body.len() + chunk.len() > BODY_MAX {
             return Err(RestError::Malformed { path, reason: "longer than 1 MiB" });
         }
         body.extend_from_slice(&chunk);
     }
     Ok(body)
-}
-
-fn unreachable(
-    path: &'static str,
-    error: &reqwest::Error,
-    proxy: Option<dial::Proxy>,
-) -> RestError {
-    let vague = if error.is_connect() { "no connection" } else { "the connection broke" };
-    RestError::Unreachable { path, reason: dial::known_cause(error, proxy).unwrap_or(vague) }
 }
 
 /// Parses a snowflake. Discord sends them as strings, because not every language has 64-bit JSON numbers.

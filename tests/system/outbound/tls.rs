@@ -90,8 +90,8 @@ async fn the_doctor_names_the_proxy_and_its_refusals_but_not_its_password() {
 
     for (proxy, except, [check, verdict, detail]) in [
         (&proxy, "", ["gateway", "ok", "through the proxy 127.0.0.1"]),
-        (&wrong, "", ["token", "failure", "the proxy wants another user or password"]),
-        (&dead, "", ["token", "failure", "the proxy in HTTPS_PROXY can't be reached"]),
+        (&wrong, "", ["token", "failure", "proxy 127.0.0.1: tunnel error: proxy authorization"]),
+        (&dead, "", ["token", "failure", "proxy 127.0.0.1: the connection was refused"]),
         (&dead, "localhost", ["gateway", "ok", "HELLO from localhost"]),
     ] {
         let variables = [trusting(&certificate), ("HTTPS_PROXY", proxy), ("NO_PROXY", except)];
@@ -104,15 +104,17 @@ async fn the_doctor_names_the_proxy_and_its_refusals_but_not_its_password() {
 }
 
 #[tokio::test]
-async fn the_doctor_blames_the_variable_that_names_the_proxy() {
+async fn the_doctor_names_the_host_of_the_proxy_that_was_taken() {
     let (discord, certificate) = with_tls(Some("localhost"), quiet_discord()).await;
-    let [socks, dead] = ["socks5", "http"].map(|scheme| format!("{scheme}://{}", free_address()));
+    let port = free_address().port();
+    let socks = format!("socks5://localhost:{port}");
+    let dead = format!("http://127.0.0.1:{port}");
 
     for (https, all, detail) in [
-        ("", &*socks, "apolo can't use the SOCKS proxy in ALL_PROXY"),
-        (&*socks, "", "apolo can't use the SOCKS proxy in HTTPS_PROXY"),
-        ("", &*dead, "the proxy in ALL_PROXY can't be reached"),
-        (&*dead, &*socks, "the proxy in HTTPS_PROXY can't be reached"),
+        ("", &*socks, "proxy localhost: unsupported scheme socks5"),
+        (&*socks, "", "proxy localhost: unsupported scheme socks5"),
+        ("", &*dead, "proxy 127.0.0.1: the connection was refused"),
+        (&*dead, &*socks, "proxy 127.0.0.1: the connection was refused"),
     ] {
         let variables =
             [trusting(&certificate), ("HTTPS_PROXY", https), ("ALL_PROXY", all), ("NO_PROXY", "")];

@@ -3,7 +3,6 @@
 //! All trust the same `roots`, follow `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`, try each address of a name, and say why
 //! they have failed. Whether a host may get the token is decided elsewhere (`hosts.rs`).
 
-mod proxy;
 mod roots;
 #[cfg(test)]
 mod tests;
@@ -12,14 +11,14 @@ use std::{error::Error, io, iter::successors, sync::OnceLock, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{StatusCode, header};
+use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{Client, ClientBuilder, Upgraded, redirect::Policy};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::CertificateError;
 use tokio::time::timeout;
 use url::{Position, Url};
 
-use self::proxy::ProxyFault;
-pub use self::{proxy::Proxy, roots::machine_roots};
+pub use self::roots::machine_roots;
 
 /// How long connecting may take, including TLS. It allows for one lost DNS query, which costs 5 s. A name's addresses
 /// share it equally, so a silent one leaves time for the next.
@@ -61,10 +60,19 @@ pub fn as_http(url: &Url) -> Url {
 /// Names the host of `url`, and the proxy on the way if there is one. It has no path and no password.
 pub fn way_to(url: &Url) -> String {
     let host = &url[Position::BeforeHost..Position::AfterPort];
-    match proxy::host_for(url) {
+    match proxy_host(url) {
         Some(proxy) => format!("{host} through the proxy {proxy}"),
         None => host.to_owned(),
     }
+}
+
+/// The host of the proxy that the environment names for this URL. reqwest chooses it with the same matcher.
+pub(super) fn proxy_host(url: &Url) -> Option<String> {
+    if url.scheme() == "ws" {
+        return None;
+    }
+    let target = as_http(url).as_str().parse().ok()?;
+    Matcher::from_system().intercept(&target)?.uri().host().map(str::to_owned)
 }
 
 /// Connects to a gateway, and returns the stream after the WebSocket handshake. The error is for the operator.
@@ -73,7 +81,7 @@ pub async fn websocket(url: &Url) -> Result<Upgraded, String> {
     static CLIENTS: [OnceLock<Client>; 2] = [const { OnceLock::new() }; 2];
     let client =
         CLIENTS[usize::from(url.scheme() == "wss")].get_or_init(|| upgrading(client_for(url)));
-    let upgraded = upgrade_in_time(client, url, Proxy::on_the_way_to(url)).await;
+    let upgraded = upgrade_in_time(client, url).await;
     upgraded.map_err(|cause| format!("no connection to {}: {cause}", way_to(url)))
 }
 
@@ -81,16 +89,12 @@ pub async fn websocket(url: &Url) -> Result<Upgraded, String> {
 pub(super) async fn websocket_through(proxy: &str, url: &Url) -> Result<Upgraded, String> {
     let proxy = reqwest::Proxy::all(proxy).map_err(|_| "the proxy's URL is invalid")?;
     let client = upgrading(client_for(url).proxy(proxy));
-    let upgraded = upgrade_in_time(&client, url, Some(Proxy::OF_ARGUMENT)).await;
+    let upgraded = upgrade_in_time(&client, url).await;
     upgraded.map_err(|cause| format!("no connection through the proxy: {cause}"))
 }
 
-async fn upgrade_in_time(
-    client: &Client,
-    url: &Url,
-    proxy: Option<Proxy>,
-) -> Result<Upgraded, String> {
-    let upgraded = timeout(UPGRADE_TIME_MAX, upgrade(client, url, proxy)).await;
+async fn upgrade_in_time(client: &Client, url: &Url) -> Result<Upgraded, String> {
+    let upgraded = timeout(UPGRADE_TIME_MAX, upgrade(client, url)).await;
     upgraded.unwrap_or_else(|_| Err("no answer to the WebSocket handshake in time".to_owned()))
 }
 
@@ -104,7 +108,7 @@ fn upgrading(client: ClientBuilder) -> Client {
         .expect("the roots were checked when they were read")
 }
 
-async fn upgrade(client: &Client, url: &Url, proxy: Option<Proxy>) -> Result<Upgraded, String> {
+async fn upgrade(client: &Client, url: &Url) -> Result<Upgraded, String> {
     let key = STANDARD.encode(rand::random::<[u8; 16]>());
     let request = client
         .get(as_http(url))
@@ -112,7 +116,7 @@ async fn upgrade(client: &Client, url: &Url, proxy: Option<Proxy>) -> Result<Upg
         .header(header::UPGRADE, "websocket")
         .header(header::SEC_WEBSOCKET_VERSION, "13")
         .header(header::SEC_WEBSOCKET_KEY, &key);
-    let answer = request.send().await.map_err(|error| cause_of(&error, proxy))?;
+    let answer = request.send().await.map_err(|error| cause_of(&error))?;
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(format!("it answered {} instead of a WebSocket", answer.status().as_u16()));
     }
@@ -120,69 +124,37 @@ async fn upgrade(client: &Client, url: &Url, proxy: Option<Proxy>) -> Result<Upg
     if answer.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_none_or(|sent| *sent != proof) {
         return Err("its WebSocket handshake is invalid".to_owned());
     }
-    answer.upgrade().await.map_err(|error| cause_of(&error, proxy))
+    answer.upgrade().await.map_err(|error| cause_of(&error))
 }
 
 type AnyError = dyn Error + 'static;
 
-/// An error of hyper, which does not export its types.
-#[derive(Clone, Copy, Debug)]
-enum HyperError {
-    Dns,
-    Tunnel(ProxyFault),
-    Closed,
-}
-
-impl HyperError {
-    /// How their texts begin. The first match counts.
-    const BY_TEXT: [(&str, Self); 5] = [
-        ("dns error", Self::Dns),
-        ("tunnel error: proxy authorization", Self::Tunnel(ProxyFault::Credentials)),
-        ("tunnel error: failed to create", Self::Tunnel(ProxyFault::Unreached)),
-        ("tunnel error", Self::Tunnel(ProxyFault::Refusal)),
-        ("connection closed before", Self::Closed),
-    ];
-
-    fn of(error: &AnyError) -> Option<Self> {
-        let text = error.to_string();
-        Self::BY_TEXT.into_iter().find(|(start, _)| text.starts_with(start)).map(|(_, known)| known)
+/// Why a request to `url` has failed, with the proxy's host if it has taken one.
+pub fn cause_on_way_to(url: &Url, error: &AnyError) -> String {
+    match proxy_host(url) {
+        Some(proxy) => format!("through the proxy {proxy}: {}", cause_of(error)),
+        None => cause_of(error),
     }
 }
 
-const CLOSED: &str = "the other side closed the connection";
 const LATE: &str = "no answer in time";
 
-/// The `known_cause`, or else the text of the innermost error. `proxy` is the one that the connection has taken.
-pub fn cause_of(error: &AnyError, proxy: Option<Proxy>) -> String {
+/// The cause in an operator's words if it is a usual one, or else the text of the innermost error. The outermost one is
+/// never shown, because it has the URL.
+pub fn cause_of(error: &AnyError) -> String {
     let innermost = || chain(error).skip(1).last().map(ToString::to_string);
-    let known = known_cause(error, proxy).map(str::to_owned);
+    let known = known_cause(error).map(str::to_owned);
     known.or_else(innermost).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// The cause in an operator's words, if it is a usual one.
-pub(crate) fn known_cause(error: &AnyError, proxy: Option<Proxy>) -> Option<&'static str> {
-    // TLS comes first, because it also says why a proxy with `https://` can't be reached.
+fn known_cause(error: &AnyError) -> Option<&'static str> {
     if let Some(tls) = chain(error).find_map(|error| error.downcast_ref()) {
         return Some(of_tls(tls));
     }
-    if let Some(proxy) = proxy
-        && proxy.is_socks()
-    {
-        return Some(proxy.describe(ProxyFault::Socks));
+    if error.downcast_ref().is_some_and(reqwest::Error::is_timeout) {
+        return Some(LATE);
     }
-    chain(error).find_map(|error| {
-        if let Some(error) = error.downcast_ref::<reqwest::Error>() {
-            return if error.is_timeout() { Some(LATE) } else { None };
-        }
-        if let Some(error) = error.downcast_ref() {
-            return of_socket(error);
-        }
-        Some(match HyperError::of(error)? {
-            HyperError::Dns => "the name does not resolve",
-            HyperError::Tunnel(fault) => proxy?.describe(fault),
-            HyperError::Closed => CLOSED,
-        })
-    })
+    chain(error).find_map(|error| of_socket(error.downcast_ref()?))
 }
 
 /// An error and its sources. The `source` of an I/O error would skip the error that it wraps.
@@ -224,7 +196,7 @@ fn of_socket(error: &io::Error) -> Option<&'static str> {
         Kind::ConnectionReset | Kind::BrokenPipe => "the connection was reset",
         Kind::HostUnreachable | Kind::NetworkUnreachable => "there is no route to it",
         Kind::PermissionDenied => "this machine's firewall forbids it",
-        Kind::UnexpectedEof => CLOSED,
+        Kind::UnexpectedEof => "the other side closed the connection",
         Kind::TimedOut => LATE,
         _ => return None,
     })

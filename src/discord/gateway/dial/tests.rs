@@ -38,7 +38,7 @@ async fn server(name: &str, years: [i32; 2]) -> (SocketAddr, CertificateDer<'sta
 async fn dial(addresses: &[SocketAddr], roots: Vec<CertificateDer<'static>>) -> Result<(), String> {
     let url = Url::parse(&format!("wss://{NAME}")).unwrap();
     let client = client_for(&url).no_proxy().resolve_to_addrs(NAME, addresses);
-    upgrade(&upgrading(MachineRoots::new(roots, None).add_to(client)), &url, None).await.map(drop)
+    upgrade(&upgrading(MachineRoots::new(roots, None).add_to(client)), &url).await.map(drop)
 }
 
 #[tokio::test]

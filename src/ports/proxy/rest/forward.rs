@@ -139,7 +139,7 @@ impl Forward {
     fn failed(&self, error: &reqwest::Error) -> ForwardError {
         if error.is_connect() {
             let way = dial::way_to(&self.origin);
-            let cause = dial::cause_of(error, dial::Proxy::on_the_way_to(&self.origin));
+            let cause = dial::cause_of(error);
             return ForwardError::Unreachable(format!("{way} ({cause})"));
         }
         let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);

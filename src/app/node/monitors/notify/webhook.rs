@@ -18,7 +18,7 @@ use url::Url;
 use apolo_base::config::NotifyUrl;
 use apolo_base::log::{info, warn};
 use apolo_base::model::{Mention, Unpoisoned as _, escaped};
-use apolo_discord::gateway::dial::{Proxy, cause_of, client_for};
+use apolo_discord::gateway::dial::{cause_on_way_to, client_for};
 use apolo_ports::api::WebhookMessage;
 
 /// The time limit of a request, and the pause after one that has failed.
@@ -101,7 +101,7 @@ impl Webhook {
     pub(super) async fn post(&self, message: WebhookMessage) -> Result<Receipt, WebhookError> {
         let request = self.client.post(self.url.clone()).json(&message.body(self.mention));
         let answer = request.send().await.map_err(|error| {
-            WebhookError::Unreached(cause_of(&error.without_url(), Proxy::on_the_way_to(&self.url)))
+            WebhookError::Unreached(cause_on_way_to(&self.url, &error.without_url()))
         })?;
         let header = |name| answer.headers().get(name).and_then(|value| value.to_str().ok());
         let is_html = header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
