@@ -1,6 +1,5 @@
 //! The quick tests outside the library. They need only Rust, and pass however busy the machine is.
 
-mod aliases;
 mod cli;
 mod cluster;
 mod docs;

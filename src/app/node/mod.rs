@@ -65,8 +65,6 @@ pub(crate) use recover::recover_with_warning;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[cfg(feature = "cli")]
 pub(crate) use ship_stop::ShipStop;
-#[doc(hidden)]
-pub use start::cluster_config::ClusterConfigError as FactsError;
 pub use start::cluster_config::ClusterConfigError;
 pub use start::identity::has_proof;
 pub(crate) use start::preview::refusal;
@@ -248,13 +246,6 @@ impl Node {
     #[must_use]
     pub fn registry(&self) -> ShardRegistry {
         self.services.registry.clone()
-    }
-
-    /// The old name of [`registry`](Self::registry).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn board(&self) -> ShardRegistry {
-        self.registry()
     }
 
     /// Sends requests and broadcasts to shards and nodes.

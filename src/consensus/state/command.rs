@@ -369,13 +369,6 @@ impl Command {
         matches!(self, Self::Kv(_) | Self::Restore(_) | Self::Jobs(_))
     }
 
-    /// The old name of [`is_bot_data`](Self::is_bot_data).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_user(&self) -> bool {
-        self.is_bot_data()
-    }
-
     /// The format that a cluster must have before this command is proposed.
     #[must_use]
     pub const fn format(&self) -> Format {

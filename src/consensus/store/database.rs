@@ -106,8 +106,6 @@ pub enum Barrier {
     /// sled's `flush`, which ends in `fdatasync`.
     #[default]
     Synced,
-    /// An old name for the same.
-    FlushOnly,
     /// Like `Synced`, but waits until a test allows it.
     #[cfg(test)]
     Held(&'static super::Hold),
@@ -238,7 +236,7 @@ impl Database {
             real_sync::check().map_err(DatabaseError::Io)?;
         }
         match self.barrier {
-            Barrier::Synced | Barrier::FlushOnly => {}
+            Barrier::Synced => {}
             #[cfg(test)]
             Barrier::Held(hold) => hold.pass(),
         }

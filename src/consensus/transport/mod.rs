@@ -68,8 +68,6 @@ pub use peer::Addresses;
 pub use protocol::{Protocol, allowed};
 pub use router::{ProtocolHandler, answer};
 pub use service::{Meeting, Transport};
-#[doc(hidden)]
-pub use simulated::NetworkConditions as Weather;
 pub use simulated::{NetworkConditions, SimulatedNetwork, SimulatedSocket};
 pub use socket::UdpBuffers;
 pub use stream::{Peer, Stream, StreamReceiver, StreamSender};

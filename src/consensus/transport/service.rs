@@ -172,12 +172,6 @@ impl Transport {
         self.shared.network.serve_join_requests(Box::new(join_handler));
     }
 
-    /// The old name of [`serve_join_requests`](Self::serve_join_requests).
-    #[doc(hidden)]
-    pub fn open_door(&self, join_handler: impl JoinHandler) {
-        self.serve_join_requests(join_handler);
-    }
-
     /// The address of another process with this node's identity, if one has connected within this time.
     pub fn twin(&self, within: Duration) -> Option<SocketAddr> {
         let seen = *self.shared.twin.lock().unpoisoned();

@@ -38,10 +38,6 @@ pub use apolo_consensus::state::kv::{
     Compacted, Condition, KEY_BYTES_MAX, KeyChange, KvRefusal, MEMBERS_MAX, NAME_BYTES_MAX,
     NAMESPACE_BYTES_MAX, TOTAL_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, ValueKind,
 };
-#[doc(hidden)]
-pub use apolo_consensus::state::kv::{
-    KeyChange as UserChange, KvRefusal as UserRefusal, ValueKind as Kind,
-};
 
 use std::{future::Future, sync::Arc, time::Duration};
 

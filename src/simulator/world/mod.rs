@@ -44,8 +44,6 @@ mod write;
 
 pub(super) use edits::{EditedList, Edits};
 pub use event::WorldEvent;
-/// The former name of [`WorldEvent`].
-pub use event::WorldEvent as Event;
 pub use happen::HappenError;
 pub(super) use home::{HOME, HOME_CHANNEL, owner_id};
 pub use kind::EventKind;

@@ -115,18 +115,6 @@ impl SimulatedNetwork {
         self.world().conditions.insert((from, to), conditions);
     }
 
-    /// The old name of [`set_conditions_everywhere`](Self::set_conditions_everywhere).
-    #[doc(hidden)]
-    pub fn set_weather_everywhere(&self, conditions: NetworkConditions) {
-        self.set_conditions_everywhere(conditions);
-    }
-
-    /// The old name of [`set_conditions`](Self::set_conditions).
-    #[doc(hidden)]
-    pub fn set_weather(&self, from: SocketAddr, to: SocketAddr, conditions: NetworkConditions) {
-        self.set_conditions(from, to, conditions);
-    }
-
     /// Blocks everything from one address to the other. Sent data waits, because QUIC would send it again.
     pub fn block(&self, from: SocketAddr, to: SocketAddr) {
         self.world().blocked.insert((from, to));
