@@ -4,16 +4,7 @@
 //! module's private path, `apolo_discord::gateway`.
 
 /// How a module's path begins, and how its target begins. The first match counts.
-const PREFIXES: [(&str, &str); 16] = [
-    // Operators' filters and the short log know these modules by their released names.
-    ("apolo_ports::proxy::connection::accepted", "apolo::proxy::connection::serve"),
-    ("apolo_ports::proxy::conversation", "apolo::proxy::connection::serve"),
-    ("apolo_shards::backlog::queue::opening", "apolo::backlog::opening"),
-    ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
-    ("apolo::app::supervisor::deploy::beside", "apolo::cli::launch::supervise::deploy"),
-    ("apolo::app::supervisor::deploy::ending", "apolo::cli::launch::supervise::deploy"),
-    ("apolo::app::supervisor::deploy::trial", "apolo::cli::launch::supervise::deploy"),
-    ("apolo::app::supervisor", "apolo::cli::launch::supervise"),
+const PREFIXES: [(&str, &str); 8] = [
     ("apolo::app::", "apolo::"),
     ("apolo_base::", "apolo::"),
     ("apolo_consensus::", "apolo::"),
@@ -112,8 +103,7 @@ mod tests {
             ("apolo_discord::gateway::connection", "apolo::gateway::connection"),
             ("apolo::app::apolo", "apolo::apolo"),
             ("apolo::app::cli::shards", "apolo::cli::shards"),
-            ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
-            ("apolo::app::supervisor::deploy", "apolo::cli::launch::supervise::deploy"),
+            ("apolo::app::supervisor::copies", "apolo::supervisor::copies"),
             ("apolo_simulator::server", "apolo::simulator::server"),
             ("apolo", "apolo"),
         ] {

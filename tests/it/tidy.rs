@@ -250,9 +250,9 @@ fn no_log_line_has_its_private_path_as_its_target() {
     assert!(complaints.is_empty(), "{complaints}");
 }
 
-/// Operators filter by these targets.
+/// A filter with a target that no module has would silently hide its lines.
 #[test]
-fn every_log_target_of_the_last_release_is_still_there() {
+fn the_short_log_and_the_manual_name_real_log_targets() {
     let mut targets = BTreeSet::new();
     for source in sources() {
         let named = source.text.split("target: \"").skip(1).filter_map(|it| it.split('"').next());
@@ -265,9 +265,17 @@ fn every_log_target_of_the_last_release_is_still_there() {
         }
     }
 
-    let released = include_str!("../data/log-targets.txt").lines();
-    let lost: Vec<_> = released.filter(|target| !targets.contains(*target)).collect();
-    assert!(lost.is_empty(), "map these in src/base/log.rs: {lost:?}");
+    let short_log = include_str!("../../src/app/cli/greeting.rs").split(['"', ',', ' ']);
+    let mut named: Vec<_> = short_log.filter_map(|word| word.strip_suffix("=info")).collect();
+    assert!(named.contains(&"apolo::supervisor"), "{named:?}");
+    named.extend([
+        "apolo::audit",
+        "apolo::gateway",
+        "apolo::cli::run",
+        "apolo::agent::deliver::sessions",
+    ]);
+    named.retain(|name| !targets.iter().any(|target| target.starts_with(name)));
+    assert!(named.is_empty(), "no module logs under {named:?}");
     assert!(!targets.iter().any(|target| target.starts_with("apolo_")), "{targets:?}");
 }
 

@@ -15,11 +15,12 @@ use apolo_base::model::escaped;
 use apolo_base::telemetry;
 
 /// Warnings, who has asked for a change, what happens to the bot's process, and ports that move.
-const QUIET_LOG: &str =
-    "warn,apolo::audit=info,apolo::cli=info,apolo::listener=info,apolo::node::default_ports=info";
+const QUIET_LOG: &str = "warn,apolo::audit=info,apolo::cli=info,apolo::supervisor=info,\
+    apolo::listener=info,apolo::node::default_ports=info";
 
 /// What a node with peers adds: the reason why it is not a member yet, and where the bot moves.
-const CLUSTER_LOG: &str = ",apolo::cluster::seek=info,apolo::node::copies=info";
+const CLUSTER_LOG: &str =
+    ",apolo::cluster::seek=info,apolo::node::copies=info,apolo::control::bot_copies=info";
 
 /// How long the greeting waits for the bot's name, which comes with the first READY.
 const NAME_WITHIN: Duration = Duration::from_secs(10);

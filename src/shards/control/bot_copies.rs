@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use apolo_base::log::{info, warn};
 use apolo_base::model::{BootEpoch, Format, NodeId};
 use apolo_base::vital::vital;
 use apolo_consensus::lease::OwnLease;
@@ -12,9 +13,6 @@ use apolo_consensus::placement::{HostMemory, HostNews, plan_copies};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::copies::{CopyCommand, CopyStep, Home, HomeCommand, StartReason};
 use apolo_consensus::state::{Command, Outcome, State};
-
-/// Operators filter by this target, and so does the short log of `apolo run`.
-const TARGET: &str = "apolo::node::copies::leader";
 
 /// How often to plan while the state stays the same. The plan's deadlines are whole seconds.
 const PLAN_EVERY: Duration = Duration::from_millis(250);
@@ -79,7 +77,7 @@ async fn plan(
         }
         let has_host = !are_all_hosts_lost(&state);
         if std::mem::replace(&mut had_host, has_host) && !has_host {
-            tracing::warn!(target: TARGET, "the bot does not run, because all nodes that have its command are lost");
+            warn!("the bot does not run, because all nodes that have its command are lost");
         }
         let steps = plan_copies(&state, &memory);
         if steps.is_empty() {
@@ -108,19 +106,22 @@ fn log(state: &State, step: CopyStep) {
                 others.find(|it| it.bot_shard == bot_shard && reason == StartReason::Missing);
             let bot_shard = bot_shard.map(|it| it.to_string());
             if let Some(late) = late {
-                tracing::warn!(target: TARGET, on = name(late.node), bot_shard, "a copy of the bot is not ready in time, so another node tries too");
+                warn!(
+                    on = name(late.node),
+                    bot_shard, "a copy of the bot is not ready in time, so another node tries too"
+                );
             }
-            tracing::info!(target: TARGET, on = name(node), bot_shard, ?reason, "a copy of the bot is started");
+            info!(on = name(node), bot_shard, ?reason, "a copy of the bot is started");
         }
         CopyStep::Stop(id) | CopyStep::Fail(id) => {
             let copy = &state.copies().placed[&id];
             let (bot_shard, failed_starts) =
                 (copy.bot_shard.map(|it| it.to_string()), copy.report.ends_since_ready);
-            tracing::info!(target: TARGET, on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
+            info!(on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
         }
         CopyStep::Resize(total) => {
             let copies = total.map_or(1, |it| it.get());
-            tracing::info!(target: TARGET, copies, "the nodes agree on another --bot-shards");
+            info!(copies, "the nodes agree on another --bot-shards");
         }
         CopyStep::Forget(_) => {}
     }

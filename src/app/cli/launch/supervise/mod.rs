@@ -31,13 +31,11 @@ use crate::app::supervisor::{
     SupervisorError,
 };
 use apolo_base::config::{BOT_URL_VARIABLE, Environment};
+use apolo_base::log::warn;
 use apolo_base::model::BotShard;
 use output::OutputCapture;
 use terminal::TerminalUse;
 use tree::ProcessGroup;
-
-/// The target by which operators filter the lines about a start.
-const START_TARGET: &str = "apolo::cli::launch::supervise::restart";
 
 impl Launcher for BotCommand {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
@@ -60,7 +58,8 @@ impl Launcher for BotCommand {
         let reads_input = shard.is_none_or(|it| it.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
         let capture = node.and_then(|node| {
-            let unkept = |error: &io::Error| tracing::warn!(target: START_TARGET, %error, "`apolo logs` will lack this process's output");
+            let unkept =
+                |error: &io::Error| warn!(%error, "`apolo logs` will lack this process's output");
             Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
         });
         let mut group = ProcessGroup::start(process, reads_input, terminal, reports)?;
