@@ -153,6 +153,7 @@ impl ApiClient {
 
     /// The events after the one with this id.
     pub(super) async fn events(&self, since: u64) -> Result<Events, CommandFailure> {
+        // Without `bot` and `copies`, a node of version 0.7.0 leaves out the events about the bot.
         let path = format!("events?bot=true&copies=true&since={since}");
         let (entries, headers) = self.answer(Method::GET, &path, None).await?;
         let forgotten = headers.get(FORGOTTEN).and_then(|count| count.to_str().ok()?.parse().ok());

@@ -66,12 +66,6 @@ struct Since {
     since: u64,
     /// Only events of this shard.
     shard: Option<ShardId>,
-    /// Whether a list includes the events about the bot's processes. A stream always does.
-    #[serde(default)]
-    bot: bool,
-    /// The same for the events about its copies.
-    #[serde(default)]
-    copies: bool,
 }
 
 impl Since {
@@ -95,8 +89,6 @@ async fn events(
         let (forgotten, mut entries) =
             (timeline.forgotten_since(wanted.since), timeline.since(wanted.since));
         entries.retain(|entry| wanted.wants(entry));
-        entries.retain(|entry| wanted.bot || !entry.kind.is_of_the_bot());
-        entries.retain(|entry| wanted.copies || !entry.kind.is_of_a_copy());
         let mut response = Json(entries).into_response();
         if forgotten > 0 {
             response.headers_mut().insert(FORGOTTEN, forgotten.into());

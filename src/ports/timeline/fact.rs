@@ -138,12 +138,7 @@ impl FactKind {
         )
     }
 
-    /// Whether it is about the bot's processes. Older versions of `apolo events` can't read a list with these kinds.
-    pub(crate) const fn is_of_the_bot(self) -> bool {
-        matches!(self, Self::BotMissing | Self::BotConnected)
-    }
-
-    /// Whether it is about the bot's copies. These kinds are newer still.
+    /// Whether it is about the bot's copies.
     pub const fn is_of_a_copy(self) -> bool {
         matches!(
             self,

@@ -58,7 +58,7 @@ async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process()
     );
     until("the crash", async || prints(host, &["events"]).contains("has ended (exit status: 3)"))
         .await;
-    assert!(!nodes.get(host, "api/v1/events?bot=true").await.unwrap().contains("copyCrashed"));
+    assert!(nodes.get(host, "api/v1/events").await.unwrap().contains("copyCrashed"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

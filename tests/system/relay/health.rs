@@ -51,8 +51,8 @@ async fn commands_count_wherever_they_arrive_are_delivered_and_are_answered() {
     assert!(nodes.view(2).await.expect("it answers").bot_name.is_some());
     prints(&nodes, 2, "status", "\ncritical: ").await;
     prints(&nodes, 2, "events", "botMissing").await;
-    let for_older_clients = nodes.get(2, "api/v1/events").await.expect("it answers");
-    assert!(!for_older_clients.contains("botMissing"));
+    let listed = nodes.get(2, "api/v1/events").await.expect("it answers");
+    assert!(listed.contains("botMissing"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
