@@ -1,7 +1,6 @@
 # Recording and alert rules. `promtool test rules rules_test.yml` tries them; docs/metrics.md says what each metric means.
 #
 # One Prometheus may see several installations: every rule keeps them apart by `job` and `namespace`.
-# apolo_shards_total is the old name of apolo_shards_configured, which nodes of every version have.
 groups:
   - name: apolo-slo
     # 99.9 % of all shard-seconds connected: 43 minutes a month of a whole bot, or more of a part of it.

@@ -201,8 +201,6 @@ fn shards(view: &StatusView) {
     let behind = here().map(|row| row.sequence.0.saturating_sub(row.checkpoint.0)).max();
     gauge!("apolo_checkpoint_behind_max_events").set(behind.unwrap_or(0) as f64);
     if let Some(health) = view.health {
-        gauge!("apolo_shards_configured").set(health.total_shards);
-        // The old name of this gauge. It was replaced because `_total` is the suffix of counters.
         gauge!("apolo_shards_total").set(health.total_shards);
         gauge!("apolo_guilds").set(health.total_guilds as f64);
         gauge!("apolo_members").set(health.total_members as f64);
