@@ -29,7 +29,7 @@ fn clones() -> (TempDir, String) {
 }
 
 impl Machine {
-    /// Opens the folder as version 0.6.0 does. Also as root, it may not write everywhere.
+    /// Opens the folder. Also as root, it may not write everywhere.
     fn open(root: &Path) -> Self {
         let is_root = fs::metadata(root).expect("it is there").uid() == 0;
         let mut command = Command::new(if is_root { "setpriv" } else { "env" });

@@ -8,9 +8,6 @@ use super::protocol::Commit;
 use apolo_base::model::Format;
 use apolo_ports::api::{CopyRow, CopyStatus, NodeRow, StatusView, TroubleKind};
 
-/// The first version whose nodes can stop the bot, and tell its commit.
-const NODE_VERSION_MIN: [u32; 2] = [0, 6];
-
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Cluster {
     /// The id of the node that has answered.
@@ -22,10 +19,10 @@ pub(super) struct Cluster {
     pub(super) is_stopped: bool,
     /// Whether the status blames a host for a failed copy. Only a deploy ends that.
     pub(super) has_failed_host: bool,
-    /// Whether all nodes, and the apolo that has asked them, can replace a single process. Version 0.6.0 can't.
+    /// Whether all nodes, and the apolo that has asked them, have version 0.7.0 or later. A run needs that.
     #[serde(default)]
     pub(super) can_replace: bool,
-    /// Whether they can also keep a process that has survived a failed deploy. Version 0.7.0 can't.
+    /// Whether they can keep a process that has survived a failed deploy. Version 0.7.0 can't.
     #[serde(default)]
     pub(super) can_keep: bool,
     /// How often the bot has been stopped or started again.
@@ -41,9 +38,6 @@ pub(super) struct Member {
     /// Whether it is lost or stops. It may return with the bot's command.
     pub(super) is_away: bool,
     pub(super) stays_drained: bool,
-    /// Its version of apolo, if it has answered.
-    #[serde(default)]
-    pub(super) version: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -99,11 +93,6 @@ impl Cluster {
             is_host: bot.hosts.contains(&node.name),
             is_away: node.lost || node.drains && !node.stays_drained,
             stays_drained: node.stays_drained,
-            version: if node.id == view.node.id {
-                Some(view.node.version.clone())
-            } else {
-                node.said.as_ref().map(|said| said.version.clone())
-            },
         };
         let is_ending =
             |row: &CopyRow| matches!(row.status, CopyStatus::Lost | CopyStatus::Stopping);
@@ -166,21 +155,6 @@ impl Cluster {
     pub(super) fn running_here(&self) -> impl Iterator<Item = &PlacedCopy> {
         let own = self.member(&self.own_id);
         self.running().filter(move |copy| own.is_some_and(|own| own.name == copy.node))
-    }
-
-    /// Fails if the node that has answered, or one with the bot's command, is too old.
-    pub(super) fn check_versions(&self) -> Result<(), String> {
-        for member in self.members.iter().filter(|node| node.is_host || node.id == self.own_id) {
-            let Some(version) = &member.version else { continue };
-            let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
-            if numbers.lt(NODE_VERSION_MIN) {
-                return Err(format!(
-                    "the node {} runs apolo {version}, and `apolo ship` needs 0.6.0 or later; update apolo there, and restart the node",
-                    member.name
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// The commit of the last complete deploy in this node's folder. Without the node's note, it is the one that runs.
@@ -278,18 +252,6 @@ mod tests {
 
     fn copy(node: &str, digit: Option<&str>) -> PlacedCopy {
         PlacedCopy { node: node.to_owned(), commit: digit.map(commit), ..PlacedCopy::default() }
-    }
-
-    #[test]
-    fn a_node_before_version_0_6_is_refused() {
-        for (version, is_refused) in
-            [("0.5.0", true), ("0.6.0", false), ("0.10.1", false), ("1.0.0-rc.1", false)]
-        {
-            let mut cluster = with_copy(copy("a", None));
-            cluster.members[0].version = Some(version.to_owned());
-
-            assert_eq!(cluster.check_versions().is_err(), is_refused, "{version}");
-        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! lines to show, and with `Done` or `Failed`. An empty line shows the machine that the connection still works.
 //!
 //! Either side may be an older version with the same [`VERSION`]. So a new field has a default, and a machine answers an unknown
-//! step with `Failed`. Version 0.6.0 would end the connection instead, so a machine has to announce a new step.
+//! step with `Failed`. A machine or a node before version 0.7.0 is refused.
 
 use std::{fmt, time::Duration};
 
@@ -65,10 +65,9 @@ pub(super) enum Step {
     /// Checks out and builds a commit for its trial. The machine goes back by itself unless `Update` or `Close` follows.
     Try(Commit, BotStop),
     Deploy,
-    /// The same, without waiting for the work of the old processes. Needs [`Cluster::can_replace`].
+    /// The same, without waiting for the work of the old processes.
     DeployUrgently,
-    /// Replaces one process on this machine that may lack the folder's code, and answers with [`NextProcess`]. Needs
-    /// [`Cluster::can_replace`].
+    /// Replaces one process on this machine that may lack the folder's code, and answers with [`NextProcess`].
     ReplaceNext {
         is_urgent: bool,
     },
@@ -141,9 +140,16 @@ pub(super) struct Opened {
     pub(super) usual_name: String,
     /// What the folder's node says, or why it does not answer.
     pub(super) cluster: Result<Cluster, String>,
-    /// Whether the machine fills in [`FolderCode::build`]. Version 0.6.0 does not.
+    /// Whether the machine fills in [`FolderCode::build`]. One before version 0.7.0 does not, and is refused.
     #[serde(default)]
     pub(super) tells_build: bool,
+}
+
+impl Opened {
+    /// Whether the machine, or a node of its cluster, is older than version 0.7.0.
+    pub(super) fn is_too_old(&self) -> bool {
+        !self.tells_build || self.cluster.as_ref().is_ok_and(|cluster| !cluster.can_replace)
+    }
 }
 
 /// The commits of a folder.

@@ -89,7 +89,6 @@ impl Session {
         let mut folder = Folder::open(path.clone(), build, patience, reporter.clone()).await?;
         let cluster = node.look().await;
         if let Ok(cluster) = &cluster {
-            cluster.check_versions()?;
             let noted = node.passed_commit();
             // After a broken connection, the bot may run the commit that is on trial.
             if !is_repeated
@@ -284,7 +283,7 @@ impl Session {
                 let has_deployed =
                     before.as_ref().is_some_and(|before| before.deploy != now.deploy);
                 // The other machines may still be going back, and each replaces its own processes.
-                if now.can_keep || now.can_replace && now.process_count() > 1 && !has_deployed {
+                if now.can_keep || now.process_count() > 1 && !has_deployed {
                     self.replace_all(now.process_count()).await?;
                     let is_blamed = now.can_keep && self.node.look().await?.has_failure();
                     return if is_blamed { self.node.keep_processes().await } else { Ok(()) };

@@ -45,8 +45,7 @@ const LEASE_WITHIN: Duration = Duration::from_secs(15);
 /// How long a dead machine's copy may take to move.
 const MOVES_WITHIN: Duration = Duration::from_secs(30);
 
-/// A deploy's trial takes this long at least. A node of version 0.6.0 tells no verdict after `apolo start`, so the bot only has to
-/// stay alive meanwhile.
+/// A trial takes this long at least.
 const TRIAL: Duration = Duration::from_secs(5);
 
 /// What a step of a deploy needs besides the new process's start: its trial, and the old one's last events.
@@ -83,7 +82,7 @@ impl OwnNode {
         self.login_limit = None;
     }
 
-    /// The last commit that has passed a trial on this node. Version 0.6.0 notes none.
+    /// The last commit that has passed a trial on this node.
     pub(super) fn passed_commit(&self) -> Option<Commit> {
         fs::read_to_string(self.passed_file()).ok()?.try_into().ok()
     }

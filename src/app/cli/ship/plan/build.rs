@@ -7,19 +7,8 @@ pub(super) fn last_passed<'a>(
     machines: impl Iterator<Item = (&'a str, &'a Opened)>,
 ) -> Result<Option<String>, String> {
     let mut first: Option<(&str, &str)> = None;
-    let mut unknown = None;
-    for (label, Opened { code, tells_build, .. }) in machines {
-        // An older apolo only says whether its folder was built with the empty command that it has been given.
-        let command = match &code.build {
-            Some(command) => command.as_str(),
-            None if !tells_build && code.is_finished => "",
-            None => {
-                if !tells_build && code.previous.is_some() && code.head == code.passed {
-                    unknown = Some(label);
-                }
-                continue;
-            }
-        };
+    for (label, opened) in machines {
+        let Some(command) = opened.code.build.as_deref() else { continue };
         let (other, known) = *first.get_or_insert((label, command));
         if known != command {
             return Err(format!(
@@ -27,10 +16,5 @@ pub(super) fn last_passed<'a>(
             ));
         }
     }
-    match (first, unknown) {
-        (None, Some(label)) => Err(format!(
-            "the apolo on {label} is too old to tell its last build; name it with --build"
-        )),
-        _ => Ok(first.map(|(_, command)| command.to_owned())),
-    }
+    Ok(first.map(|(_, command)| command.to_owned()))
 }

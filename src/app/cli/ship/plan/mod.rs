@@ -123,9 +123,7 @@ struct Machine {
     node: Option<String>,
     /// As it was before any change. `None` if the machine was never reached.
     code: Option<FolderCode>,
-    /// Whether it can replace a single process.
-    can_replace: bool,
-    /// Whether it can keep one that has survived a failed deploy.
+    /// Whether it can keep a process that has survived a failed deploy.
     can_keep: bool,
     /// Whether its node has answered.
     has_node: bool,
@@ -193,8 +191,7 @@ pub(super) async fn prepare<M: Machines>(
         }
     };
     shipment.find_hosts(&before)?;
-    let has_stages =
-        stop == BotStop::No && shipment.allows_stages(&before, order.check.is_some())?;
+    let has_stages = stop == BotStop::No && before.process_count() > 1;
     let release = shipment.fetch(&order.target).await?;
     let hosts = shipment.those(|machine| machine.runs_bot);
     let lacking = hosts.iter().find(|nth| !shipment.machines[**nth].has(&release.commit));
@@ -293,7 +290,7 @@ impl<M: Machines> Prepared<'_, M> {
     async fn update(&self, nth: usize) -> Option<UpdatedMachine> {
         let machine = &self.shipment.machines[nth];
         let name = machine.name();
-        let replaces_itself = self.has_stages && machine.can_replace;
+        let replaces_itself = self.has_stages && machine.has_node;
         if !replaces_itself && machine.has(&self.release.commit) {
             return Some(UpdatedMachine { name, needs_deploy: false });
         }
@@ -330,6 +327,12 @@ impl<M: Machines> Shipment<'_, M> {
         for nth in 0..self.machines.len() {
             self.machines[nth].is_connected.set(true);
             match self.ask::<Opened>(nth, Step::Open { is_repeated: false }).await {
+                Ok(opened) if opened.is_too_old() => {
+                    return Err(format!(
+                        "`apolo ship` needs 0.7.0 or later, on {} and on every node; update apolo, and restart the nodes",
+                        self.machines[nth].label
+                    ));
+                }
                 Ok(opened) => answers.push((nth, opened)),
                 Err(why) if self.machines[nth].is_connected.get() => return Err(why),
                 Err(_) => {}
@@ -358,7 +361,6 @@ impl<M: Machines> Shipment<'_, M> {
             machine.node = member.map(|member| member.name.clone());
             machine.has_node = opened.cluster.is_ok();
             machine.can_keep = opened.cluster.as_ref().is_ok_and(|own| own.can_keep);
-            machine.can_replace = opened.cluster.is_ok_and(|own| own.can_replace);
             machine.code = Some(opened.code);
         }
         Ok(cluster)
@@ -396,23 +398,6 @@ impl<M: Machines> Shipment<'_, M> {
             );
         }
         Ok(())
-    }
-
-    /// Whether the bot has several processes, which the machines can replace singly.
-    fn allows_stages(&self, cluster: &Cluster, has_check: bool) -> Result<bool, String> {
-        let old = self.machines.iter().find(|machine| machine.has_node && !machine.can_replace);
-        let Some(old) = old else { return Ok(cluster.process_count() > 1) };
-        if self.those(|machine| machine.runs_bot).len() > 1 {
-            let cause = format!(
-                "the apolo on {} or a node is too old to try a commit on one machine first",
-                old.label
-            );
-            if has_check {
-                return Err(format!("{cause}, which --check needs; update apolo on all machines"));
-            }
-            self.links.warn(&format!("{cause}, so all that run the bot get it together"));
-        }
-        Ok(false)
     }
 
     fn can_keep(&self) -> bool {
@@ -538,9 +523,8 @@ impl<M: Machines> Shipment<'_, M> {
 
     /// Deploys the whole bot.
     async fn deploy(&self, is_urgent: bool) -> Result<(), String> {
-        let nth = self.informant.get();
-        let can_hurry = is_urgent && self.machines[nth].can_replace;
-        self.ask(nth, if can_hurry { Step::DeployUrgently } else { Step::Deploy }).await
+        self.ask(self.informant.get(), if is_urgent { Step::DeployUrgently } else { Step::Deploy })
+            .await
     }
 
     async fn await_moves(&self) -> Option<Cluster> {

@@ -66,7 +66,7 @@ impl<M: Machines> Prepared<'_, M> {
         }
 
         let commit = &self.release.commit;
-        let mut others = shipment.those(|machine| machine.can_replace);
+        let mut others = shipment.those(|machine| machine.has_node);
         others.retain(|nth| *nth != self.first);
         join_all(others.into_iter().map(|nth| shipment.try_on_other(nth, commit, pace))).await;
         crashes.into_inner().judge()

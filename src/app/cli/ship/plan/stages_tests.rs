@@ -26,8 +26,6 @@ struct World {
     moves: [usize; 3],
     /// The processes of commit 2 crash after this time.
     lifetime: Option<Duration>,
-    /// The machine with version 0.6.0.
-    old: Option<usize>,
     is_stopped: bool,
     has_failed_host: bool,
     /// The first machine's processes move away during its build.
@@ -52,7 +50,6 @@ fn world() -> RefCell<World> {
         breaking: Vec::new(),
         moves: [0; 3],
         lifetime: None,
-        old: None,
         is_stopped: false,
         has_failed_host: false,
         first_is_left: false,
@@ -107,7 +104,7 @@ impl World {
             copies: self.processes.iter().enumerate().map(copy).collect(),
             is_stopped: self.is_stopped,
             has_failed_host: self.has_failed_host,
-            can_replace: self.old != Some(nth),
+            can_replace: true,
             ..Cluster::default()
         }
     }
@@ -195,7 +192,6 @@ impl World {
     }
 
     fn replace_next(&mut self, nth: usize) -> NextProcess {
-        assert_eq!(self.old, None, "version 0.6.0 ends the connection at this step");
         if nth == 0 && std::mem::take(&mut self.first_is_left) {
             return NextProcess::NoneLeft;
         }
@@ -382,21 +378,6 @@ async fn with_stop_all_machines_are_built_before_the_start_and_the_check() {
 
     assert_eq!(outcome, shipped(2, &[]));
     assert_eq!(world.get_mut().steps, ["a Try", "b Try", "c Try", "a Start", "Check"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_old_machine_gets_only_the_steps_that_it_knows_and_a_check_is_refused() {
-    let mut world = world();
-    world.get_mut().old = Some(2);
-
-    let (refused, _) = run(&mut world, order(Some("0"))).await;
-    assert!(
-        matches!(refused, Err(Refusal::Other(why)) if why.contains("on c") && why.contains("--check"))
-    );
-    assert_eq!(world.get_mut().steps, [""; 0]);
-
-    assert_eq!(run(&mut world, order(None)).await.0, shipped(2, &[]));
-    assert_eq!(world.get_mut().steps, ["a Try", "b Try", "c Try", "a Deploy"]);
 }
 
 #[tokio::test(start_paused = true)]

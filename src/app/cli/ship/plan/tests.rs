@@ -78,7 +78,7 @@ impl Fake {
         };
         let (members, copies) = (NAMES.map(member).into(), vec![copy("b")]);
         Self {
-            cluster: Cluster { members, copies, ..Cluster::default() },
+            cluster: Cluster { members, copies, can_replace: true, ..Cluster::default() },
             codes: NAMES.map(|_| code(commit(1), Some(commit(0)))),
             mishaps: mishaps.into(),
             dead: None,
@@ -212,7 +212,7 @@ fn a_host_that_is_blamed_for_the_old_code_is_cleared_by_a_last_deploy() {
 fn a_failure_goes_back_and_deploys_again_only_if_a_process_was_tried() {
     for (failing, steps) in [
         ("b Try", &["b Try", "b GoBack"][..]),
-        ("b Deploy", &["b Try", "Deploy", "b GoBack", "Deploy"]),
+        ("b Deploy", &["b Try", "Deploy", "b GoBack", "DeployUrgently"]),
     ] {
         let mut fake = Fake::new(&[(failing, Mishap::Fails)]);
 
@@ -373,7 +373,6 @@ fn without_named_machines_other_hosts_are_not_drained() {
 #[test]
 fn a_single_process_is_checked_before_any_idle_machine_changes() {
     let mut fake = Fake::new(&[]);
-    fake.cluster.can_replace = true;
 
     fake.check = Some("false".to_owned());
     assert_eq!(broken(fake.ship()), [""; 0]);
@@ -400,9 +399,8 @@ fn with_builds(builds: [Option<&str>; 3]) -> Fake {
 }
 
 #[test]
-fn the_build_that_has_last_passed_also_reaches_a_new_or_older_machine() {
+fn the_build_that_has_last_passed_also_reaches_a_new_machine() {
     let mut fake = with_builds([None, Some("make"), None]);
-    fake.old = vec![2];
 
     assert_eq!(fake.run(Target::Rollback, false), shipped(0, &[]));
     assert_eq!(fake.opened_with, [Some("make".to_owned()), None, Some("make".to_owned())]);
@@ -410,12 +408,21 @@ fn the_build_that_has_last_passed_also_reaches_a_new_or_older_machine() {
 
 #[test]
 fn without_a_build_the_machines_must_agree_on_theirs() {
-    let differing = with_builds([Some("make"), Some("make"), Some("")]);
-    let mut unknown = with_builds([None; 3]);
-    unknown.old = vec![0, 1, 2];
+    let mut fake = with_builds([Some("make"), Some("make"), Some("")]);
 
-    for mut fake in [differing, unknown] {
-        assert!(matches!(fake.ship(), Err(Refusal::Other(why)) if why.contains("--build")));
+    assert!(matches!(fake.ship(), Err(Refusal::Other(why)) if why.contains("--build")));
+    assert_eq!(fake.steps, [""; 0]);
+}
+
+#[test]
+fn a_machine_or_a_node_before_version_0_7_is_refused() {
+    let mut old_machine = Fake::new(&[]);
+    old_machine.old = vec![2];
+    let mut old_node = Fake::new(&[]);
+    old_node.cluster.can_replace = false;
+
+    for mut fake in [old_machine, old_node] {
+        assert!(matches!(fake.ship(), Err(Refusal::Other(why)) if why.contains("0.7.0")));
         assert_eq!(fake.steps, [""; 0]);
     }
 }
