@@ -176,8 +176,10 @@ async fn patiently<T>(
 async fn view(client: &ApiClient) -> Result<ReshardView, CommandFailure> {
     let view = client.view().await?;
     view.resharding.ok_or_else(|| {
-        let text = format!("{} has not started yet, or has an older version", view.node.name);
-        CommandFailure::failed(text).help("`apolo status` shows which.").with_again(Again::Soon)
+        let text = format!("{} has not started yet", view.node.name);
+        CommandFailure::failed(text)
+            .help("`apolo status` shows what it waits for.")
+            .with_again(Again::Soon)
     })
 }
 

@@ -35,8 +35,8 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let view = ApiClient::new(&configure(arguments.flags)?)?.view().await?;
     let Some(rest) = view.rest else {
-        let text = format!("{} has not started yet, or has an older version", view.node.name);
-        return Err(CommandFailure::failed(text).help("`apolo status` shows which."));
+        let text = format!("{} has not started yet", view.node.name);
+        return Err(CommandFailure::failed(text).help("`apolo status` shows what it waits for."));
     };
     if arguments.json { say_json(&rest) } else { say(describe(&rest).trim_end()) }
 }

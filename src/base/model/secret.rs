@@ -10,9 +10,6 @@ use super::text::trimmed;
 /// Its parts are as long as Discord's, which some bots check.
 const SIMULATED: &str = ".apolo0.simulated00000000000000000000000000000";
 
-/// The same in earlier releases.
-const SIMULATED_SHORT: &str = ".apolo.simulated";
-
 /// A Discord bot token without the `Bot ` prefix.
 ///
 /// It has no `Display` and no serde, and `Debug` prints `<redacted>`. The text is only available from
@@ -47,7 +44,7 @@ impl Token {
 
     #[doc(hidden)]
     pub fn is_simulated(&self) -> bool {
-        self.0.ends_with(SIMULATED) || self.0.ends_with(SIMULATED_SHORT)
+        self.0.ends_with(SIMULATED)
     }
 
     /// Whether a node with this token admits a bot that shows the token `shown`. A simulated one admits all.
@@ -93,10 +90,10 @@ mod tests {
     }
 
     #[test]
-    fn a_simulated_token_has_discords_lengths_and_the_short_one_still_admits_all() {
-        let (long, short) = (Token::simulated("MTA"), Token::parse("MTA.apolo.simulated").unwrap());
+    fn a_simulated_token_has_discords_lengths_and_admits_all() {
+        let token = Token::simulated("MTA");
 
-        assert_eq!(long.expose().split('.').map(str::len).collect::<Vec<_>>(), [3, 6, 38]);
-        assert!(long.admits(short.expose()) && short.admits("any"));
+        assert_eq!(token.expose().split('.').map(str::len).collect::<Vec<_>>(), [3, 6, 38]);
+        assert!(token.admits("any"));
     }
 }

@@ -107,14 +107,10 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
     found.into_iter().flatten().map(Diagnosis::trouble).chain(copies).collect()
 }
 
-/// The events that these bot shards have missed. An older node does not say when and why.
+/// The events that these bot shards have missed.
 fn dropped(gateway: &GatewayView, bot_shards: &str) -> Option<String> {
     let events = gateway.backlog.dropped;
-    let Some(last) = &gateway.last_drop else {
-        return Some(format!(
-            "{events} events of {bot_shards} were dropped since the nodes started; their logs say why"
-        ));
-    };
+    let last = gateway.last_drop.as_ref()?;
     let ago = roughly(Some(Duration::from_millis(last.ago_ms)).filter(|it| *it < DROP_SHOWN_FOR)?);
     let what = match events {
         1 => format!("an event of {bot_shards} was dropped"),
@@ -199,6 +195,7 @@ mod tests {
         gateway.bot_shards[1].status = BotShardStatus::Disconnected;
         gateway.bot_shards[2].backlog.oldest_ms = Some(60_000);
         gateway.bot_shards[3].backlog.dropped = 7;
+        gateway.last_drop = Some(LastDrop { ago_ms: 0, reason: "it hung".to_owned() });
         gateway.bypassed_by = vec!["apolo-1".to_owned()];
 
         let notes = of_the_gateway(&gateway);

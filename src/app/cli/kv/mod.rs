@@ -4,7 +4,6 @@ mod lock;
 mod show;
 
 use std::{
-    cmp::Reverse,
     io::{self, Read},
     time::Duration,
 };
@@ -15,7 +14,7 @@ use serde::de::DeserializeOwned;
 use super::{
     CommandFailure,
     client::{AnswerArguments, ApiClient},
-    configure::{configure, warn},
+    configure::configure,
     output::{Listing, say_exactly, thousands},
 };
 use apolo_ports::api::{
@@ -304,13 +303,7 @@ async fn top(Top { board, limit, local, common }: Top) -> Result<(), CommandFail
     while left > 0 {
         let top = KvAsk::Top { key: board.clone(), most: left, after: after.clone(), local };
         let rows: Vec<KvScore> = asking.ask(top).await?;
-        let (Some(first), Some(last)) = (rows.first(), rows.last()) else { break };
-        if after.as_ref().is_some_and(|after| place(first) <= place(after)) {
-            warn(
-                "the node runs an older apolo, which returns only the first members: ask a newer node",
-            );
-            break;
-        }
+        let Some(last) = rows.last() else { break };
         left = left.saturating_sub(rows.len());
         after = Some(last.clone());
         if !listing.page(&rows, show::score)? {
@@ -318,11 +311,6 @@ async fn top(Top { board, limit, local, common }: Top) -> Result<(), CommandFail
         }
     }
     listing.end()
-}
-
-/// The order of a leaderboard.
-fn place(KvScore { member, score }: &KvScore) -> (Reverse<i64>, &str) {
-    (Reverse(*score), member)
 }
 
 async fn get(Get { key, local, common }: Get) -> Result<(), CommandFailure> {
