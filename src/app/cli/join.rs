@@ -18,7 +18,7 @@ pub(super) struct Arguments {
     #[arg(value_name = "PEER")]
     peer: Vec<String>,
     /// Apply a changed --total-shards or --intents to the whole cluster; each shard identifies once
-    #[arg(long = "new-sessions", alias = "reshard")]
+    #[arg(long)]
     new_sessions: bool,
     /// End as soon as this process does, which must be the parent: for `apolo dev`
     #[arg(long, hide = true, value_name = "PID")]

@@ -22,7 +22,7 @@ use apolo_ports::consumer::{Consumers, Group};
 #[command(after_help = FIRST_EXAMPLES, after_long_help = EXAMPLES)]
 pub(super) struct Arguments {
     /// Apply a changed --total-shards or --intents to the whole cluster; each shard identifies once
-    #[arg(long = "new-sessions", alias = "reshard")]
+    #[arg(long)]
     new_sessions: bool,
     #[command(flatten)]
     flags: NodeFlags,

@@ -70,6 +70,16 @@ pub enum ConfigError {
         /// The setting that was probably meant.
         closest: Option<&'static str>,
     },
+    /// A setting of an earlier release is still set.
+    #[error("the setting {key} was removed ({origin})")]
+    Removed {
+        /// The setting.
+        key: &'static str,
+        /// Where it was found.
+        origin: Origin,
+        /// What to do instead.
+        upgrade_step: &'static str,
+    },
     /// The settings file has a table or a date instead of text, a number or a list.
     #[error("{key} is a {kind}, not text or a number ({origin})")]
     WrongKind {
@@ -147,6 +157,7 @@ impl ConfigError {
                 "`apolo run --help` lists all settings. A key is the flag without `--`."
                     .to_owned(),
             ),
+            Self::Removed { upgrade_step, .. } => Some((*upgrade_step).to_owned()),
             Self::WrongKind { .. } => Some("Write `key = \"value\"`.".to_owned()),
             Self::SecretOutsideEnvironment { variable: secret::JOIN_TOKEN, .. } => Some(
                 "Other users can see command lines and settings files. Put the token into a file, and name the file with --join-token-file or APOLO_JOIN_TOKEN_FILE."

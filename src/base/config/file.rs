@@ -6,7 +6,10 @@ use toml::de::{DeTable, DeValue};
 
 use crate::model::text;
 
-use super::{ConfigError, ERRORS_SHOWN_MAX, Origin, SETTINGS, Setting, error::closest, secret};
+use super::{
+    ConfigError, ERRORS_SHOWN_MAX, Origin, SETTINGS, Setting, error::closest,
+    removed::RemovedSetting, secret,
+};
 
 /// Values by key, each with the line where it was found.
 pub(super) type Texts = BTreeMap<&'static str, (String, Origin)>;
@@ -72,6 +75,10 @@ pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> T
         let key = key.into_inner().into_owned();
         if let Some(variable) = secret::variable_for(&key) {
             errors.push(ConfigError::SecretOutsideEnvironment { name: key, origin, variable });
+            continue;
+        }
+        if let Some(removed) = RemovedSetting::of(&key) {
+            errors.push(removed.refusal(origin));
             continue;
         }
         let Some(setting) = Setting::of(&key) else {

@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource, value_parser};
 
-use super::{ConfigError, Environment, Origin, SETTINGS, Scope, Setting, Sources, secret};
+use super::{
+    ConfigError, Environment, Origin, SETTINGS, Scope, Setting, Sources,
+    removed::{REMOVED_SETTINGS, RemovedSetting},
+    secret,
+};
 
 /// The flags of a command that runs a node. Flatten it into your clap command.
 pub type NodeFlags = Flags<false>;
@@ -18,6 +22,7 @@ pub struct Flags<const CLIENT: bool> {
     texts: BTreeMap<&'static str, String>,
     file: Option<PathBuf>,
     secret: Option<&'static str>,
+    removed: Option<&'static RemovedSetting>,
 }
 
 /// Flags for secrets. They are recognised only to explain why they are refused.
@@ -28,8 +33,12 @@ impl<const CLIENT: bool> Flags<CLIENT> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError::SecretOutsideEnvironment`] if a secret was given as a flag.
+    /// [`ConfigError::SecretOutsideEnvironment`] if a secret was given as a flag, and [`ConfigError::Removed`] for the
+    /// flag of a removed setting.
     pub fn sources(self, environment: Environment) -> Result<Sources, ConfigError> {
+        if let Some(removed) = self.removed {
+            return Err(removed.refusal(Origin::Flag(removed.key)));
+        }
         match self.secret {
             Some(name) => Err(ConfigError::SecretOutsideEnvironment {
                 name: format!("--{name}"),
@@ -76,7 +85,8 @@ impl<const CLIENT: bool> clap::Args for Flags<CLIENT> {
             .help(
                 "TOML file with settings; its keys are the flags without `--` [env: APOLO_CONFIG]",
             );
-        let refused = SECRETS.iter().map(|name| {
+        let removed = REMOVED_SETTINGS.iter().map(|removed| &removed.key);
+        let refused = SECRETS.iter().chain(removed).map(|name| {
             Arg::new(*name).long(*name).hide(true).num_args(0..).action(ArgAction::Append)
         });
         let settings = settings(CLIENT).map(|setting| {
@@ -104,6 +114,7 @@ impl<const CLIENT: bool> clap::FromArgMatches for Flags<CLIENT> {
             texts: settings(CLIENT).filter_map(text).collect(),
             file: matches.get_one::<PathBuf>("config").cloned(),
             secret: SECRETS.iter().copied().find(given),
+            removed: REMOVED_SETTINGS.iter().find(|removed| given(&removed.key)),
         })
     }
 
@@ -141,6 +152,14 @@ mod tests {
 
         assert_eq!(sources.flags, BTreeMap::from([("http-addr", "[::]:1".to_owned())]));
         assert_eq!(sources.file, Some(PathBuf::from("a.toml")));
+    }
+
+    #[test]
+    fn the_flag_of_a_removed_setting_is_refused_with_its_upgrade_step() {
+        let error = given(&["apolo", "--reshard"]).unwrap_err();
+
+        assert_eq!(error.to_string(), "the setting reshard was removed (from the flag --reshard)");
+        assert_eq!(error.advice().unwrap(), "Use the flag --new-sessions.");
     }
 
     #[test]

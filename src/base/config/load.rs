@@ -10,6 +10,7 @@ use super::{
     Origin, SETTINGS, Setting, Sources,
     error::closest,
     file::{self, Texts},
+    removed::REMOVED_SETTINGS,
     secret, value,
 };
 
@@ -80,6 +81,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         config.name = host_name();
         config.origins.insert("name", Origin::Host);
     }
+    errors.extend(removed_variables(environment));
     errors.extend(conflict(&config));
 
     if errors.is_empty() {
@@ -157,6 +159,14 @@ fn nearest(
     }
     let (text, origin) = file.get(setting.key)?;
     Some((text::trimmed(text).to_owned(), origin.clone()))
+}
+
+fn removed_variables(environment: &Environment) -> impl Iterator<Item = ConfigError> {
+    REMOVED_SETTINGS.iter().filter_map(|removed| {
+        let variable = removed.variable?;
+        let is_set = environment.value(variable) != Ok(None);
+        is_set.then(|| removed.refusal(Origin::Environment(variable.to_owned())))
+    })
 }
 
 fn conflict(config: &Config) -> Option<ConfigError> {

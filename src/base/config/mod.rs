@@ -2,6 +2,7 @@
 //!
 //! - [`SETTINGS`] is the table of all settings. A flag wins over an environment variable, and a variable over the file.
 //! - Every error names the value, where it came from, and what is expected.
+//! - A setting that was removed is refused with its upgrade step (`removed.rs`).
 //! - Secrets are never read from arguments or the settings file, and never shown.
 //!
 //! No other part of the crate reads the environment. This one opens no ports, creates no directories and does not
@@ -27,6 +28,7 @@ mod intents;
 mod load;
 mod notify;
 mod presence;
+mod removed;
 mod rest_limit;
 mod secret;
 mod settings;
