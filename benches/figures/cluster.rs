@@ -29,7 +29,7 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_apolo");
 pub(crate) const NODES: usize = 3;
 
 /// The flags of nodes without bots in any library. Such nodes keep no copies of the guilds.
-pub(crate) const WITHOUT_BOTS: &[&str] = &["--discord-addr=none", "--gateway-addr=none"];
+pub(crate) const WITHOUT_BOTS: &[&str] = &["--gateway-addr=none"];
 
 /// The time limit for everything. No measurement takes this long.
 const PATIENCE: Duration = Duration::from_secs(900);

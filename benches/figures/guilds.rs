@@ -73,7 +73,7 @@ async fn restarts(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let options = Options { guilds: GUILDS, event_rate: 100.0, ..Options::default() };
     let simulator = Simulator::start(options).await?;
     let node = Cluster::start(simulator, 1, 1, &["--wait-for=bot"]).await?;
-    let address = node.nodes.addresses[0].per_node;
+    let address = node.nodes.gateway(0);
     let url = format!("http://{address}");
     // The first start includes waiting for Discord's guilds.
     let mut bot = start_bot(&url)?;

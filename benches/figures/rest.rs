@@ -1,4 +1,4 @@
-//! Measures REST requests through a node, with and without permits, beside requests straight to the simulator.
+//! Measures REST requests through a node, beside requests straight to the simulator.
 //!
 //! The simulator sends all headers of its rate limits, but they are too high to be reached.
 
@@ -71,7 +71,6 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         limit(&cluster, u32::MAX);
         let routes = [
             ("direct", cluster.simulator.addr()),
-            ("without permits", cluster.nodes.addresses[follower].per_node),
             ("permits, at the leader", cluster.nodes.gateway(leader)),
             ("permits, at a follower", cluster.nodes.gateway(follower)),
         ];

@@ -247,7 +247,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the events of {{ $labels.instance }} don't reach the bot's processes on the gateway"
-          action: "Stop the processes that are connected to this node's --discord-addr, or to its --bot-addr in the group `bot`."
+          action: "Stop the processes that are connected to this node's --bot-addr in the group `bot`."
       - alert: ApoloRestNearBan
         expr: max by (job, namespace) (apolo_rest_invalid_answers) >= 5000
         labels: { severity: page }

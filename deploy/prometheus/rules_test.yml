@@ -699,7 +699,7 @@ tests:
           - exp_labels: { severity: page, instance: a }
             exp_annotations:
               summary: "the events of a don't reach the bot's processes on the gateway"
-              action: "Stop the processes that are connected to this node's --discord-addr, or to its --bot-addr in the group `bot`."
+              action: "Stop the processes that are connected to this node's --bot-addr in the group `bot`."
 
   - name: no consumer is missing while the gateway serves its group
     interval: 10s

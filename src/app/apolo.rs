@@ -258,10 +258,10 @@ impl Apolo {
         config.check_holding(false)?;
         let bot = bot.unwrap_or_else(|| Arc::new(closures));
         let listener = rest_proxy.map(tokio::net::TcpListener::from_std).transpose();
-        let discord_listener = listener.map_err(NodeError::Socket)?;
+        let rest_listener = listener.map_err(NodeError::Socket)?;
         // A bot that has a recorder of its own keeps it.
         let metrics = Metrics::start().ok();
-        Ok(Options { handlers, workers, metrics, discord_listener, ..Options::new(config, bot) })
+        Ok(Options { handlers, workers, metrics, rest_listener, ..Options::new(config, bot) })
     }
 }
 

@@ -33,6 +33,9 @@ pub const BOT_GOOD_STARTS: &str = "bot-good-starts.json";
 /// Version 0.7.0 has left this file.
 const BOT_DATA: &str = "bot-data.json";
 
+/// Version 0.7.0 may have left this file after `--new-sessions`.
+const FORMER_GUILDS: &str = "former-guilds";
+
 /// Has the id of the last git commit of the bot that has passed a trial on the node.
 pub const PASSED_COMMIT: &str = "passed-commit";
 
@@ -41,9 +44,6 @@ pub const SHIP_STOP: &str = "ship-stop";
 
 /// Has the addresses at which a node that has joined with a token has last met the other members.
 pub const KNOWN_MEMBERS: &str = "known-members";
-
-/// Has the ids of the bot's guilds from before `--new-sessions`, until all new shards have identified.
-pub const FORMER_GUILDS: &str = "former-guilds";
 
 /// Has the last time at which the node has seen that the bot gets events.
 pub const LAST_SERVED: &str = "last-served";
@@ -223,6 +223,19 @@ mod tests {
             assert_eq!(fs::read(&path).unwrap(), b"new");
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode);
             assert!(!left.exists());
+        }
+    }
+
+    #[test]
+    fn files_that_an_earlier_release_has_left_do_not_make_a_directory_foreign() {
+        let volume = tempfile::tempdir().unwrap();
+        fs::set_permissions(volume.path(), fs::Permissions::from_mode(0o777)).unwrap();
+
+        for name in ["former-guilds", "former-guilds.new", "bot-data.json", "bot-data.json.new"] {
+            fs::write(volume.path().join(name), "").unwrap();
+
+            assert!(is_ours(name), "{name}");
+            assert_eq!(locate(volume.path()), volume.path().join(BELOW), "{name}");
         }
     }
 }

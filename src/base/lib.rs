@@ -44,8 +44,6 @@
 //!
 //! - `backup` (first and second): backup files without jobs.
 //! - `state/jobs/hand_over.rs` (second): at format 7, jobs that may have killed their worker do not run apart.
-//! - `proxy/per_node` (bots set up for the second or later): port 3002, where a process gets the guilds of its own
-//!   node.
 //! - `agent/deliver/window.rs`, `state/claims`, `proxy/session/release.rs`, `reshard` (third): below format 10, a
 //!   backlog's window is limited, and claims and reshardings follow older rules.
 //!

@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `proxy` | the gateway and the REST API for unchanged bots; `proxy/per_node` is the per-node port |
+//! | `proxy` | the gateway and the REST API for unchanged bots |
 //! | `relay` | channels between owners and entry nodes; the timers of claims |
 //! | `rest_limit` | one REST rate limit for all nodes |
 //! | `paths` | which network paths are broken, and detours around them |

@@ -57,7 +57,6 @@ export class Stage {
       'http-addr': `127.0.0.1:${http}`,
       'quic-addr': `127.0.0.1:${quic}`,
       'bot-addr': 'none',
-      'discord-addr': 'none',
       'total-shards': this.#shards,
       // Red asks for all intents.
       intents: 'ALL',

@@ -14,8 +14,6 @@ client.once(Events.ClientReady, async () => {
       return guild(one, [...channels.values()], [...one.roles.cache.values()]);
     }),
   );
-  // As a reminder would, for a guild that this process may not have.
-  if (process.env.FETCHES) say("fetched", { id: (await client.guilds.fetch(process.env.FETCHES)).id });
   await client.application.commands.set([{ name: "ping", description: "Answers" }]);
 });
 client.on(Events.GuildCreate, ({ id }) => say("join", { id }));

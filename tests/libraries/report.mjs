@@ -1,7 +1,7 @@
 // What the bots in this folder have in common: where to connect, and one JSON object a line for what they notice.
 import { createInterface } from "node:readline";
 
-export const url = process.env.APOLO_DISCORD_URL ?? "http://127.0.0.1:3002";
+export const url = process.env.APOLO_DISCORD_URL ?? "http://127.0.0.1:7420";
 export const token = process.env.DISCORD_TOKEN;
 
 /** The shard of one of several processes, as Eris and Oceanic want it. discord.js reads the two variables by itself. */

@@ -6,7 +6,7 @@ import os
 import sys
 import threading
 
-URL = os.environ.get("APOLO_DISCORD_URL", "http://127.0.0.1:3002")
+URL = os.environ.get("APOLO_DISCORD_URL", "http://127.0.0.1:7420")
 TOKEN = os.environ["DISCORD_TOKEN"]
 
 # The shard of one of several processes, in the variables that discord.js reads by itself.

@@ -294,7 +294,7 @@ impl Machine {
         config.peers = (0..plan.nodes).map(|peer| address(peer).to_string()).collect();
         (config.expect, config.voters) = (plan.nodes, plan.voters);
         (config.http_addr, config.gateway_addr) = (any_port, Some(any_port));
-        (config.bot_addr, config.discord_addr) = (None, None);
+        config.bot_addr = None;
         config.discord_api = API.parse().expect("it is a URL");
         config.runs_bot = matches!(plan.bot, BotKind::Supervised(_));
         config.format_max = self.format_max;

@@ -43,7 +43,7 @@ export class Node {
     const [http, bots] = [await freePort(), await freePort()].map((port) => `127.0.0.1:${port}`);
     node.options = { url: `ws://${bots}/bot/v1`, token: "simulated", log: () => {} };
     node.#arguments = ["dev", "--shards=2", "--guilds=40", `--http-addr=${http}`, `--quic-addr=${http}`];
-    node.#arguments.push(`--bot-addr=${bots}`, "--discord-addr=none", "--data-dir", node.#directory, ...more);
+    node.#arguments.push(`--bot-addr=${bots}`, "--gateway-addr=none", "--data-dir", node.#directory, ...more);
     await node.restart();
     return node;
   }

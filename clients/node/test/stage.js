@@ -46,7 +46,7 @@ export class Stage {
       const port = await stage.port();
       const words = ["join", ...peers, "--expect=3", ca, `--name=node-${nth}`, `--data-dir=${stage.#directory}/${nth}`];
       words.push(`--quic-addr=${peer}`, `--http-addr=${peer}`, `--gateway-addr=127.0.0.1:${port}`);
-      words.push("--discord-addr=none", "--bot-addr=none", ...ofNodes);
+      words.push("--bot-addr=none", ...ofNodes);
       const start = () => (stage.nodes[nth].process = stage.run(APOLO, words, env));
       stage.nodes.push({ url: `http://127.0.0.1:${port}`, port, http: `http://${peer}`, start });
       start();

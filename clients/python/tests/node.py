@@ -34,7 +34,7 @@ class Node:
         http, bots = free_address(), free_address()
         self.options = {"url": f"ws://{bots}/bot/v1", "token": "simulated"}
         self._arguments = ["dev", "--shards=2", "--guilds=40", "--event-rate=50", "--wait-for=bot"]
-        self._arguments += [f"--http-addr={http}", f"--quic-addr={http}", f"--bot-addr={bots}", "--discord-addr=none"]
+        self._arguments += [f"--http-addr={http}", f"--quic-addr={http}", f"--bot-addr={bots}", "--gateway-addr=none"]
         self._arguments += ["--data-dir", self._directory.name]
 
     async def start(self) -> None:

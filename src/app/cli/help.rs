@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 7] = [
 /// The headings of the settings. A command's own flags come first, under "Options".
 const SETTING_GROUPS: [(&str, &str); 8] = [
     ("The node", "data-dir name config notify-after notify-mention log-format log-level"),
-    ("Ports", "http-addr bot-addr gateway-addr discord-addr quic-addr web-forward"),
+    ("Ports", "http-addr bot-addr gateway-addr quic-addr web-forward"),
     ("Waiting events", "repeats hold-commands hold-notes backlog-size backlog-time wait-for"),
     (
         "The bot's process",

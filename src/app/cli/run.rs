@@ -212,10 +212,9 @@ async fn with_bot(
 /// versions did not wait in this case.
 pub(super) fn consumers(config: &Config) -> Consumers {
     let is_asked_for = !matches!(config.origin("wait-for"), Origin::Default);
-    let has_gateway =
-        config.gateway_addr.is_some() && !matches!(config.origin("gateway-addr"), Origin::Default);
-    let waits =
-        config.bot_addr.is_some() || has_gateway || config.discord_addr.is_some() && is_asked_for;
+    let is_gateway_set = !matches!(config.origin("gateway-addr"), Origin::Default);
+    let waits = config.bot_addr.is_some()
+        || config.gateway_addr.is_some() && (is_gateway_set || is_asked_for);
     let required = config.wait_for.iter().filter_map(|name| Group::new(name).ok());
     Consumers::new(if waits { required.collect() } else { BTreeSet::new() })
 }

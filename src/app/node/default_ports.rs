@@ -23,7 +23,6 @@ pub(super) async fn open(
     let (key, usual, name) = match port {
         Port::Http => ("http-addr", Some(usual.http_addr), "the dashboard"),
         Port::Bot => ("bot-addr", usual.bot_addr, "the WebSocket API"),
-        Port::Discord => ("discord-addr", usual.discord_addr, "the per-node gateway"),
         Port::Gateway => ("gateway-addr", usual.gateway_addr, "the gateway"),
     };
     // A program in Rust sets an address without an origin.

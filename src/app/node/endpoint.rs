@@ -1,5 +1,4 @@
-//! The ports where bots connect. To bots that use any library, the node is Discord: on the cluster's gateway, and on the
-//! per-node port for the node's own guilds.
+//! The ports where bots connect. On the cluster's gateway, the node is Discord to bots that use any library.
 
 use std::{io, net::SocketAddr};
 
@@ -15,15 +14,12 @@ use apolo_base::log::{info, warn};
 use apolo_ports::consumer::Consumers;
 use apolo_ports::http::Port;
 use apolo_ports::listener::OpenPort;
-use apolo_ports::proxy::{
-    EndingSessions, GatewayPort, Hub, PortKind, Server, SupervisedConnections,
-};
+use apolo_ports::proxy::{EndingSessions, GatewayPort, PortKind, Server, SupervisedConnections};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     pub(super) gateway: Option<Endpoint>,
-    pub(super) per_node: Option<Endpoint>,
     /// The port for the REST requests of a bot in Rust.
     pub(super) rest_only: Option<Endpoint>,
     pub(super) bot_port: Option<BotPort>,
@@ -43,28 +39,24 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoints {
-    /// Opens the ports that have an address. The listeners are the per-node port and that for consumers, if they are open
-    /// already.
+    /// Opens the ports that have an address. `for_consumers` is their port, if it is open already.
     pub(super) async fn listen(
         consumers: Consumers,
-        [bound, for_consumers]: [Option<TcpListener>; 2],
+        for_consumers: Option<TcpListener>,
         config: &Config,
     ) -> Result<Self, NodeError> {
-        let per_node =
-            bind(Port::Discord, "discord-addr", config.discord_addr, bound, config).await?;
-        let gateway =
-            bind(Port::Gateway, "gateway-addr", gateway_address(config), None, config).await?;
-        let endpoints = Self::serve([gateway, per_node, None], config)?;
+        let endpoints = Self::serve(bind_gateway(config).await?, None, config)?;
         Ok(Self { bot_port: BotPort::listen(consumers, for_consumers, config).await?, ..endpoints })
     }
 
     /// For a node that handles its events itself. If there is a port, it forwards REST requests.
     pub(super) fn for_rest(bound: Option<TcpListener>, config: &Config) -> Result<Self, NodeError> {
-        Self::serve([None, None, bound.map(OpenPort::from)], config)
+        Self::serve(None, bound.map(OpenPort::from), config)
     }
 
     fn serve(
-        [gateway, per_node, rest_only]: [Option<OpenPort>; 3],
+        gateway: Option<OpenPort>,
+        rest_only: Option<OpenPort>,
         config: &Config,
     ) -> Result<Self, NodeError> {
         let rest = RestService::start(config).holding_commands(config)?;
@@ -76,7 +68,6 @@ impl Endpoints {
         };
         Ok(Self {
             gateway: gateway.map(|it| serve(it, PortKind::Gateway)).transpose()?,
-            per_node: per_node.map(|it| serve(it, PortKind::PerNode)).transpose()?,
             rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
             bot_port: None,
             supervised: rest.supervised.clone(),
@@ -90,21 +81,18 @@ impl Endpoints {
 
     /// Completes when all ports have stopped, and their last REST requests have their answers.
     pub(super) fn requests_finished(&self) -> impl Future<Output = Vec<()>> + use<> {
-        let open = [&self.gateway, &self.per_node, &self.rest_only].into_iter().flatten();
+        let open = [&self.gateway, &self.rest_only].into_iter().flatten();
         join_all(open.map(|it| it.server.requests_finished()).collect::<Vec<_>>())
     }
 
     /// Starts to accept bots.
-    pub(super) fn open(&self, gateway: GatewayPort, per_node: Hub) {
+    pub(super) fn open(&self, gateway: GatewayPort) {
         if let Some(Endpoint { address, server }) = &self.gateway {
             info!(
                 api = format!("http://{address}/api"),
                 "bots in any library can connect here instead of to Discord"
             );
-            server.open_gateway(gateway);
-        }
-        if let Some(Endpoint { server, .. }) = &self.per_node {
-            server.open(per_node);
+            server.open(gateway);
         }
     }
 }
@@ -112,11 +100,7 @@ impl Endpoints {
 /// The address of the cluster's gateway, if the node opens it.
 pub(crate) fn gateway_address(config: &Config) -> Option<SocketAddr> {
     let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
-    // An operator who has closed the per-node port wants no port for bots, unless this one is asked for.
     let is_chosen = !is_default || config.gateway_addr != Config::default().gateway_addr;
-    if !is_chosen && config.discord_addr.is_none() {
-        return None;
-    }
     let address = config.gateway_addr?;
     if !config.guild_state && is_chosen {
         warn!(
@@ -127,19 +111,13 @@ pub(crate) fn gateway_address(config: &Config) -> Option<SocketAddr> {
 }
 
 /// If several nodes run on one machine, they have the same default address, and only the first one gets the port.
-async fn bind(
-    port: Port,
-    key: &'static str,
-    address: Option<SocketAddr>,
-    bound: Option<TcpListener>,
-    config: &Config,
-) -> Result<Option<OpenPort>, NodeError> {
-    let Some(address) = address else { return Ok(None) };
-    let is_default = matches!(config.origin(key), Origin::Default);
-    match default_ports::open(port, address, bound, config).await {
+async fn bind_gateway(config: &Config) -> Result<Option<OpenPort>, NodeError> {
+    let Some(address) = gateway_address(config) else { return Ok(None) };
+    let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
+    match default_ports::open(Port::Gateway, address, None, config).await {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if is_default && error.reason.kind() == io::ErrorKind::AddrInUse => {
-            warn!(%address, "another process uses this port, so bots can't reach this node there; choose another port with --{key}, or none");
+            warn!(%address, "another process uses this port, so bots can't reach this node there; choose another port with --gateway-addr, or none");
             Ok(None)
         }
         Err(error) => Err(error.into()),

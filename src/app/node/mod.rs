@@ -126,9 +126,8 @@ pub struct Options {
     pub metrics: Option<Metrics>,
     /// The port for consumers, if it is already open.
     pub bot_listener: Option<TcpListener>,
-    /// The port for bots that connect to the node as if it were Discord, if it is already open. Without `consumers`,
-    /// it only forwards REST requests.
-    pub discord_listener: Option<TcpListener>,
+    /// An open port that forwards the REST requests of a bot in Rust. It is used only without `consumers`.
+    pub rest_listener: Option<TcpListener>,
     /// The HTTP port, if it is already open. Otherwise, the node opens the one in `config`.
     pub listener: Option<TcpListener>,
     /// Whether to apply a changed number of shards or changed intents to the whole cluster (`--new-sessions`), which
@@ -147,7 +146,7 @@ impl Options {
             workers: Workers::default(),
             consumers: None,
             bot_listener: None,
-            discord_listener: None,
+            rest_listener: None,
             metrics: None,
             listener: None,
             reshard: false,
@@ -228,12 +227,6 @@ impl Node {
     #[must_use]
     pub fn gateway_addr(&self) -> Option<SocketAddr> {
         self.endpoints.gateway.as_ref().map(|endpoint| endpoint.address)
-    }
-
-    /// The address where a bot gets the guilds of this node alone, if it is open.
-    #[must_use]
-    pub fn discord_addr(&self) -> Option<SocketAddr> {
-        self.endpoints.per_node.as_ref().map(|endpoint| endpoint.address)
     }
 
     /// The address for the other nodes.

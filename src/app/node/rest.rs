@@ -67,11 +67,6 @@ impl RestService {
 
     /// How a port of this kind forwards requests.
     pub(super) fn port(&self, kind: PortKind) -> RestPort {
-        let needs_permits = match self.own.setting {
-            RestLimit::Auto => kind != PortKind::PerNode,
-            RestLimit::Fixed(_) => true,
-            RestLimit::Off => false,
-        };
         RestPort {
             kind,
             interactions: self.interactions.clone(),
@@ -79,7 +74,7 @@ impl RestService {
             supervised: self.supervised.clone(),
             limiter: self.own.limiter.clone(),
             held: self.held.clone(),
-            needs_permits,
+            needs_permits: self.own.setting != RestLimit::Off,
             paths: Arc::clone(&self.paths),
         }
     }

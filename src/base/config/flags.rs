@@ -163,6 +163,15 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_flag_is_refused_with_its_value_in_either_form() {
+        for words in [&["apolo", "--discord-addr=none"][..], &["apolo", "--discord-addr", "none"]] {
+            let advice = given(words).unwrap_err().advice().unwrap();
+
+            assert!(advice.contains("--gateway-addr (port 7420)"), "{advice}");
+        }
+    }
+
+    #[test]
     fn a_token_on_the_command_line_is_refused_and_not_repeated() {
         let error = given(&["apolo", "--token", "s3cret"]).unwrap_err();
 

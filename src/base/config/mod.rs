@@ -71,8 +71,6 @@ pub struct Config {
     pub http_addr: SocketAddr,
     /// Address for consumers, if they may connect.
     pub bot_addr: Option<SocketAddr>,
-    /// Address for bots that connect to the node as if it were Discord, if they may.
-    pub discord_addr: Option<SocketAddr>,
     /// Address of the cluster's gateway at this node, where a bot in any library gets any of its shards.
     pub gateway_addr: Option<SocketAddr>,
     /// Whether a new process of the bot waits until the one that has its shard ends, instead of taking over.
@@ -292,7 +290,6 @@ impl Default for Config {
             data_dir: PathBuf::new(),
             http_addr: any,
             bot_addr: None,
-            discord_addr: None,
             gateway_addr: None,
             spares: false,
             repeats: false,

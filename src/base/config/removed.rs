@@ -14,11 +14,14 @@ pub(super) struct RemovedSetting {
     upgrade_step: &'static str,
 }
 
-pub(super) const REMOVED_SETTINGS: &[RemovedSetting] = &[RemovedSetting {
-    key: "reshard",
-    variable: None,
-    upgrade_step: "Use the flag --new-sessions.",
-}];
+pub(super) const REMOVED_SETTINGS: &[RemovedSetting] = &[
+    RemovedSetting { key: "reshard", variable: None, upgrade_step: "Use the flag --new-sessions." },
+    RemovedSetting {
+        key: "discord-addr",
+        variable: Some("APOLO_DISCORD_ADDR"),
+        upgrade_step: "The per-node port (3002) is gone. Remove the setting, and connect the bot to --gateway-addr (port 7420), with one set of processes for the whole cluster. If the value was `none`, it also closed port 7420: for that, set --gateway-addr or APOLO_GATEWAY_ADDR to `none`.",
+    },
+];
 
 impl RemovedSetting {
     pub(super) fn of(key: &str) -> Option<&'static Self> {

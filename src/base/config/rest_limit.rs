@@ -11,7 +11,7 @@ const LIMIT_MAX: u64 = 100_000;
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[doc(hidden)]
 pub enum RestLimit {
-    /// With a global limit that is learned from Discord, and not on the per-node port.
+    /// With a global limit that is learned from Discord.
     #[default]
     Auto,
     /// With this global limit, in requests a second.

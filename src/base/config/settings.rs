@@ -240,19 +240,6 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.rest_limit.to_string()),
     },
     Setting {
-        key: "discord-addr",
-        env: &["APOLO_DISCORD_ADDR"],
-        placeholder: "ADDR",
-        help: "Address where a bot gets only this node's guilds, or none; prefer --gateway-addr",
-        expected: "an IP address and a port, such as 127.0.0.1:3002, or none",
-        default: Some("127.0.0.1:3002"),
-        scope: Scope::Node,
-        set: |config, text| {
-            value::or_none(text, value::address).map(|address| config.discord_addr = address)
-        },
-        show: |config| config.discord_addr.map(|address| address.to_string()),
-    },
-    Setting {
         key: "wait-for",
         env: &["APOLO_WAIT_FOR"],
         placeholder: "GROUPS",

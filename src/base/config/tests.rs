@@ -124,6 +124,21 @@ fn all_configuration_errors_are_reported_at_once() {
 }
 
 #[test]
+fn a_removed_setting_is_refused_with_its_upgrade_step_in_a_variable_and_in_the_file() {
+    let variable = environment(&[("APOLO_DISCORD_ADDR", "none")]);
+    let (_dir, file) = with_file("discord-addr = 'none'", Sources::default());
+
+    for (sources, origin) in [(variable, "APOLO_DISCORD_ADDR"), (file, "apolo.toml, line 1")] {
+        let said = errors_of(&sources);
+
+        assert!(said.starts_with("the setting discord-addr was removed"), "{said}");
+        assert!(said.contains(origin), "{said}");
+        assert!(said.contains("set --gateway-addr or APOLO_GATEWAY_ADDR to `none`"), "{said}");
+    }
+    assert!(load(&environment(&[("APOLO_DISCORD_ADDR", "")])).is_ok());
+}
+
+#[test]
 fn the_error_for_an_unreadable_file_names_the_origin_of_its_path() {
     let said = errors_of(&environment(&[("APOLO_CONFIG", "/does/not/exist.toml")]));
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GuildId, ShardId, ShardTotal, shard_for_guild, share::greatest_divisor};
+use super::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// The maximum number of bot shards. That is enough for ten million guilds, and it limits the replicated state.
 pub const BOT_SHARDS_MAX: u32 = 4_096;
@@ -76,6 +76,15 @@ impl fmt::Display for BotShard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", self.index, self.total)
     }
+}
+
+const fn greatest_divisor(mut a: u32, mut b: u32) -> u32 {
+    while b != 0 {
+        let rest = a % b;
+        a = b;
+        b = rest;
+    }
+    a
 }
 
 #[cfg(test)]

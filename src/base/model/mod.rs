@@ -25,7 +25,6 @@ mod secret;
 mod session;
 mod shard_set;
 mod sharding;
-mod share;
 mod skipped_event;
 #[cfg(any(test, feature = "testing"))]
 mod test_clock;
@@ -65,7 +64,6 @@ pub use sharding::{
     ShardTotal, ShardTotalError, likely_multiple, recommended_total, shard_count, shard_for_guild,
     shard_multiple,
 };
-pub use share::{PortProcess, ShardShare};
 #[doc(hidden)]
 pub use skipped_event::SkippedEvent;
 #[cfg(any(test, feature = "testing"))]

@@ -46,7 +46,6 @@ pub struct RaftHandle {
     pub(super) leader_clock: Arc<LeaderClock>,
     pub(super) states: watch::Receiver<Arc<State>>,
     pub(super) cluster: watch::Receiver<Arc<State>>,
-    pub(super) restored: Arc<State>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) members: watch::Receiver<ClusterMembers>,
     pub(super) failure: watch::Receiver<Option<RaftFailure>>,
@@ -69,12 +68,6 @@ impl RaftHandle {
     /// When this node's periodic loops wake.
     pub const fn beat(&self) -> &Beat {
         &self.beat
-    }
-
-    /// The state that this node found on its disk at its start, without key-value data and jobs.
-    #[must_use]
-    pub fn restored_state(&self) -> Arc<State> {
-        Arc::clone(&self.restored)
     }
 
     /// For this node and each connected peer: the newest data format to which it lets the cluster be raised.

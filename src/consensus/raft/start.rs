@@ -104,7 +104,6 @@ impl RaftHandle {
         let leadership = watch::Sender::new(Leadership::Following { leader: None });
         let members = watch::Sender::new(ClusterMembers::default());
         let failure = watch::Sender::new(None);
-        let restored = Arc::clone(&cluster.borrow());
         let handle = Self {
             node,
             places: ProposalPlaces::default(),
@@ -112,7 +111,6 @@ impl RaftHandle {
             network,
             states,
             cluster,
-            restored,
             leadership: leadership.subscribe(),
             members: members.subscribe(),
             failure: failure.subscribe(),

@@ -194,7 +194,7 @@ impl Commands {
 }
 
 /// Whether a command asks for members, sounds or channels. Libraries send one for each guild, hundreds at once.
-pub fn is_request(json: &str) -> bool {
+fn is_request(json: &str) -> bool {
     #[derive(serde::Deserialize)]
     struct Command {
         op: u8,

@@ -85,7 +85,7 @@ pub use clock::DiscordClock;
 #[cfg(any(test, feature = "testing"))]
 pub use control::test_commands;
 pub use control::{
-    COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests, is_request,
+    COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests,
 };
 pub use feed::{Feed, FeedLimits};
 pub use feed::{Intake, feed};

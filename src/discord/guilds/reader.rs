@@ -99,7 +99,7 @@ impl GuildReader {
     }
 
     /// Whether the bot is in this guild now, and the copy has it.
-    pub async fn holds(&self, id: GuildId) -> bool {
+    pub(super) async fn holds(&self, id: GuildId) -> bool {
         self.ask(|answer| GuildCopyWork::Holds(id, answer)).await.unwrap_or_default()
     }
 

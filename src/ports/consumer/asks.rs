@@ -177,10 +177,10 @@ impl ConsumerConnection<'_> {
             NotJoined::TooMany => {
                 RequestProblem::new("overloaded", "this node already has consumers of 16 groups, which is the maximum")
             }
-            NotJoined::OtherProtocol => RequestProblem::new(
+            NotJoined::Ceded => RequestProblem::new(
                 "conflict",
                 format!(
-                    "group {name} belongs to a bot that is connected to --gateway-addr or --discord-addr: use another group, or stop that bot; if it has crashed, wait a minute"
+                    "group {name} belongs to a bot that is connected to --gateway-addr: use another group, or stop that bot; if it has crashed, wait a minute"
                 ),
             ),
             NotJoined::OtherEvents => RequestProblem::new(

@@ -21,7 +21,7 @@ use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
 use apolo_base::model::{GuildId, Sequence, Unpoisoned as _};
 use apolo_discord::gateway::EventTypeFlags;
 use apolo_shards::bot::{
-    Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
+    Context, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
 
 /// The consumers of a node, and the bot that passes the node's events on to them. Clones share the same consumers.
@@ -71,7 +71,7 @@ impl Consumers {
         Self(Arc::new(ConsumersState { groups, lines, memory_budget, rounds }))
     }
 
-    /// The groups that get the node's events, in any protocol.
+    /// The groups that get the node's events.
     pub fn all_groups(&self) -> &Groups {
         &self.0.groups
     }
@@ -185,14 +185,6 @@ impl DynBot for Consumers {
 
     fn introductions(&self) -> Option<watch::Receiver<u64>> {
         Some(self.0.rounds.subscribe())
-    }
-
-    fn asks_for_points(&self) -> Option<watch::Receiver<u64>> {
-        Some(self.0.groups.points().asked())
-    }
-
-    fn take_point(&self, point: DeliveryPoint) {
-        self.0.groups.points().take(point);
     }
 
     fn introduce(

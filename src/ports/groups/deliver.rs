@@ -11,7 +11,7 @@ use super::{
     pool::{ConsumerId, Offered},
 };
 use apolo_base::log::warn;
-use apolo_shards::bot::{EventOutcome, PendingOutcome};
+use apolo_shards::bot::EventOutcome;
 
 /// Withdraws an offer when it is dropped, unless the event was handled. The deliverer no longer waits for it then.
 struct OfferGuard<C: Fn(u64, &[ConsumerId])> {
@@ -91,14 +91,7 @@ impl Groups {
             self.copy(&offer);
         }
         let guard = OfferGuard { groups: self.clone(), cancel, offer };
-        let settled = guard.settled(settled, &stopping).await;
-        if settled == OfferOutcome::Passed
-            && let Some(later) = guard.offer.later()
-        {
-            let acknowledged = async move { outcome(guard.settled(later, &stopping).await) };
-            return EventOutcome::Later(PendingOutcome::Consumers(Box::pin(acknowledged)));
-        }
-        outcome(settled)
+        outcome(guard.settled(settled, &stopping).await)
     }
 }
 
@@ -106,6 +99,6 @@ fn outcome(settled: OfferOutcome) -> EventOutcome {
     match settled {
         OfferOutcome::Handled(Ok(())) => EventOutcome::Handled,
         OfferOutcome::Handled(Err(error)) => EventOutcome::Failed(error.into()),
-        OfferOutcome::Unhandled | OfferOutcome::Passed => EventOutcome::LeftToNextOwner,
+        OfferOutcome::Unhandled => EventOutcome::LeftToNextOwner,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_util::sync::CancellationToken;
 
 use super::pool::{ConsumerId, Handed};
-use apolo_base::model::{ShardId, ShardShare};
+use apolo_base::model::ShardId;
 
 /// The types of events that a consumer wants.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,9 +20,6 @@ pub(crate) struct GroupMembers {
     /// consumer to another.
     pub(crate) wanted: WantedEvents,
     pub(crate) consumers: BTreeSet<ConsumerId>,
-    /// For bots on the per-node port: the shards that each process gets. Such bots read their events in
-    /// order, and can't share a group with consumers of the WebSocket API.
-    pub(crate) shares: BTreeMap<ConsumerId, ShardShare>,
     /// The consumer that gets each shard's events.
     pub(crate) shards: BTreeMap<ShardId, HeldShard>,
     /// Counts how often a shard was given to a consumer.
@@ -62,20 +59,18 @@ impl WantedEvents {
 
 impl GroupMembers {
     pub(crate) fn of(wanted: WantedEvents) -> Self {
-        let (consumers, shards, waiting) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        let shares = BTreeMap::new();
-        Self { wanted, consumers, shares, shards, turns: 0, waiting, missed: 0 }
-    }
-
-    /// Whether every shard has a consumer.
-    pub(crate) fn is_whole(&self) -> bool {
-        let has_all =
-            self.shares.is_empty() || ShardShare::cover_all(self.shares.values().copied());
-        !self.consumers.is_empty() && has_all
+        Self {
+            wanted,
+            consumers: BTreeSet::new(),
+            shards: BTreeMap::new(),
+            turns: 0,
+            waiting: BTreeMap::new(),
+            missed: 0,
+        }
     }
 
     /// The consumer that gets a shard's events: the one that had them before, or else the one with the fewest shards.
-    /// `None` if the shard belongs to a process that is not connected.
+    /// `None` if the group has no consumer.
     pub(crate) fn holder(
         &mut self,
         shard: ShardId,
@@ -86,11 +81,7 @@ impl GroupMembers {
             return Some((held.holder, held.turn));
         }
         self.forget_the_gone();
-        let holder = if self.shares.is_empty() {
-            self.loads().into_iter().min_by_key(|(id, load)| (*load, *id))?.0
-        } else {
-            *self.shares.iter().find(|(_, share)| share.has(shard))?.0
-        };
+        let holder = self.loads().into_iter().min_by_key(|(id, load)| (*load, *id))?.0;
         self.turns += 1;
         let turn = self.turns;
         self.shards.insert(shard, HeldShard { holder, turn, over: over.clone() });

@@ -1,5 +1,4 @@
-//! Decides which process beside a node gets an event of the node's shards. It knows no protocol: `consumer` and
-//! `proxy/per_node` do the sending.
+//! Decides which consumer gets an event of the node's shards. `consumer` does the sending.
 //!
 //! Each group gets all events, and gives each to one of its consumers. An event is handled when every required group
 //! has acknowledged it. Other groups get copies, and miss them if they are too slow.
@@ -12,9 +11,7 @@ mod deliver;
 mod group;
 mod members;
 mod offer;
-mod points;
 mod pool;
-mod subscription;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -24,7 +21,6 @@ pub(crate) use {
     members::WantedEvents,
     offer::DeliverableEvent,
     pool::{ConsumerId, Handed, Missed, NotJoined, Pool, WINDOW_DEFAULT, WINDOW_MAX},
-    subscription::{Subscription, TakenEvent},
     traffic::connected as count_connected,
 };
 
@@ -41,7 +37,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::ConsumerGroup;
 use apolo_base::model::{Unpoisoned as _, whole_millis};
-use points::Points;
 use pool::GroupStanding;
 
 /// The first number of a delivery is random, and below this. JavaScript represents twice as many numbers exactly.
@@ -61,14 +56,13 @@ pub struct Groups(Arc<GroupsState>);
 struct GroupsState {
     pool: Mutex<Pool>,
     ids: AtomicU64,
-    points: Points,
 }
 
 impl Groups {
     /// Every event waits until each group in `required` has acknowledged it.
     pub(crate) fn new(required: BTreeSet<Group>) -> Self {
         let pool = Mutex::new(Pool::new(required, rand::random_range(0..NUMBERS), Instant::now()));
-        Self(Arc::new(GroupsState { pool, ids: AtomicU64::new(0), points: Points::default() }))
+        Self(Arc::new(GroupsState { pool, ids: AtomicU64::new(0) }))
     }
 
     /// The status of each group.
@@ -118,10 +112,6 @@ impl Groups {
 
     pub(crate) fn pool(&self) -> MutexGuard<'_, Pool> {
         self.0.pool.lock().unpoisoned()
-    }
-
-    pub(crate) fn points(&self) -> &Points {
-        &self.0.points
     }
 
     /// Whether a consumer has connected since the node has started.

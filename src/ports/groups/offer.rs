@@ -39,9 +39,6 @@ pub(crate) enum OfferOutcome {
     Handled(Result<(), String>),
     /// No consumer has the event, and the shard is stopping. The consumers of its next owner get the event.
     Unhandled,
-    /// The event is not handled yet, but all its consumers read their events in order. So the guild's next event may
-    /// follow. [`Offer::later`] returns the final outcome.
-    Passed,
 }
 
 /// An event that waits for the acknowledgement of each required group.
@@ -55,27 +52,16 @@ pub(crate) struct Offer {
 #[derive(Debug)]
 struct PendingGroup {
     groups: BTreeSet<Group>,
-    /// Those of `groups` that read their events in order, and have been given this one.
-    passed: BTreeSet<Group>,
     error: Option<String>,
     told: Option<oneshot::Sender<OfferOutcome>>,
-    later: Option<oneshot::Receiver<OfferOutcome>>,
-    was_passed: bool,
 }
 
 impl PendingGroup {
     fn send_outcome(&mut self) {
-        if self.groups.is_empty() {
-            if let Some(told) = self.told.take() {
-                let _ = told.send(OfferOutcome::Handled(self.error.take().map_or(Ok(()), Err)));
-            }
-        } else if !self.was_passed && self.groups.is_subset(&self.passed) {
-            self.was_passed = true;
-            let (told, later) = oneshot::channel();
-            if let Some(first) = self.told.replace(told) {
-                self.later = Some(later);
-                let _ = first.send(OfferOutcome::Passed);
-            }
+        if self.groups.is_empty()
+            && let Some(told) = self.told.take()
+        {
+            let _ = told.send(OfferOutcome::Handled(self.error.take().map_or(Ok(()), Err)));
         }
     }
 }
@@ -106,14 +92,7 @@ impl Offer {
         groups: BTreeSet<Group>,
     ) -> (Arc<Self>, oneshot::Receiver<OfferOutcome>) {
         let (told, settled) = oneshot::channel();
-        let mut pending = PendingGroup {
-            groups,
-            passed: BTreeSet::new(),
-            error: None,
-            told: Some(told),
-            later: None,
-            was_passed: false,
-        };
+        let mut pending = PendingGroup { groups, error: None, told: Some(told) };
         pending.send_outcome();
         (Arc::new(Self { number, deliverable, pending: Mutex::new(pending) }), settled)
     }
@@ -124,20 +103,6 @@ impl Offer {
         pending.groups.remove(group);
         pending.error = pending.error.take().or(error);
         pending.send_outcome();
-    }
-
-    /// Records that a group that reads its events in order has been given this one.
-    pub(crate) fn pass(&self, group: &Group) {
-        let mut pending = self.pending();
-        if !pending.was_passed && pending.groups.contains(group) {
-            pending.passed.insert(group.clone());
-            pending.send_outcome();
-        }
-    }
-
-    /// The receiver of the final outcome, after [`OfferOutcome::Passed`].
-    pub(crate) fn later(&self) -> Option<oneshot::Receiver<OfferOutcome>> {
-        self.pending().later.take()
     }
 
     /// Whether all groups have acknowledged the event, or don't want it.

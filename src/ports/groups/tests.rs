@@ -536,7 +536,6 @@ proptest! {
             for (number, event) in &mut events {
                 match event.settled() {
                     Some(OfferOutcome::Handled(_)) => prop_assert!(acknowledged.contains(number)),
-                    Some(OfferOutcome::Passed) => prop_assert!(false, "only a gateway bot reads ahead"),
                     Some(OfferOutcome::Unhandled) => {
                         prop_assert!(event.offer.deliverable.stopping.is_cancelled());
                     }

@@ -14,9 +14,7 @@ pub enum Port {
     Http,
     /// Consumers.
     Bot,
-    /// Bots that connect here instead of to Discord.
-    Discord,
-    /// The cluster's gateway, for the same bots.
+    /// The cluster's gateway, where bots connect instead of to Discord.
     Gateway,
 }
 
@@ -25,7 +23,6 @@ impl Port {
         match self {
             Self::Http => ("HTTP", "--http-addr or APOLO_HTTP_ADDR"),
             Self::Bot => ("bots", "--bot-addr or APOLO_BOT_ADDR"),
-            Self::Discord => ("bots in any library", "--discord-addr or APOLO_DISCORD_ADDR"),
             Self::Gateway => ("the cluster's gateway", "--gateway-addr or APOLO_GATEWAY_ADDR"),
         }
     }

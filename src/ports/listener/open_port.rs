@@ -24,7 +24,7 @@ use apolo_base::log::{info, warn};
 use apolo_base::system;
 
 /// The ports that give way. The scripts in `cli/launch` have the same numbers.
-const GIVE_WAY: RangeInclusive<u16> = 3000..=3002;
+const GIVE_WAY: RangeInclusive<u16> = 3000..=3001;
 
 /// Where a port goes, in steps of ten and with its last digit. These are unusual for a bot, unlike 3003.
 const ELSEWHERE: RangeInclusive<u16> = 7430..=7620;

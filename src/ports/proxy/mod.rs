@@ -16,8 +16,7 @@
 //!                    └── other requests ──▶ rest ──▶ Discord's API, with a permit of `rest_limit`
 //! ```
 //!
-//! `per_node` is the per-node port (`--discord-addr`), where a process gets the guilds of its own node. Neither port is
-//! encrypted, and by default only this machine can reach them.
+//! The port is not encrypted, and by default only this machine can reach it.
 //!
 //! A process on the cluster's gateway, from its start to its end:
 //!
@@ -51,7 +50,6 @@ mod guilds;
 mod last_refusal;
 mod origin;
 mod own_api;
-mod per_node;
 mod rest;
 mod server;
 mod session;
@@ -63,7 +61,6 @@ pub use counters::{BotShardCounters, BotShardCounts};
 pub use gateway::GatewayPort;
 pub use last_refusal::LastRefusal;
 pub use own_api::BotMessages;
-pub use per_node::{GuildMemory, Hub};
 #[cfg(any(test, feature = "testing"))]
 pub use rest::fuzz_detour;
 pub use rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours};

@@ -1,4 +1,5 @@
-//! A port where bots connect as if it were Discord: the cluster's gateway, or the per-node port.
+//! A port where bots connect as if it were Discord: the cluster's gateway, or the port for the REST requests of a bot
+//! in Rust.
 
 use std::{
     net::IpAddr,
@@ -30,7 +31,6 @@ use super::{
     },
     origin::{FOREIGN_PAGE, is_from_foreign_page},
     own_api,
-    per_node::{Hub, PerNodeConnection},
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     supervised::ClientOrigin,
     traffic,
@@ -39,7 +39,7 @@ use crate::listener::{
     Busy, ConnectionPlaces, OpenPort, accept_each, accept_upgrade, switch_to_websocket,
 };
 use apolo_base::log::warn;
-use apolo_base::model::{BOT_SHARDS_MAX, PortProcess, Token};
+use apolo_base::model::{BOT_SHARDS_MAX, Token};
 use apolo_base::vital::vital;
 use apolo_discord::gateway::RefusedUrl;
 use apolo_shards::lookup::count_refused_query;
@@ -90,7 +90,7 @@ pub struct Server {
 
 #[derive(Debug)]
 struct EndpointState {
-    behind: Arc<OnceLock<Behind>>,
+    gateway: Arc<OnceLock<GatewayPort>>,
     is_member: watch::Sender<bool>,
     rest: Rest,
     gateways: ConnectionPlaces,
@@ -100,24 +100,7 @@ struct EndpointState {
     tasks: TaskTracker,
 }
 
-/// The service that handles the gateway connections of a port.
-#[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a port has only one")]
-enum Behind {
-    Cluster(GatewayPort),
-    Node(Arc<Hub>),
-}
-
 impl Server {
-    /// Tells, at any later time, which processes the per-node port has.
-    pub fn processes(&self) -> impl Fn() -> Vec<PortProcess> + Send + Sync + use<> {
-        let behind = Arc::downgrade(&self.shared.behind);
-        move || match behind.upgrade().as_deref().and_then(OnceLock::get) {
-            Some(Behind::Node(hub)) => hub.processes(),
-            _ => Vec::new(),
-        }
-    }
-
     /// Starts to listen, and to forward requests to the API at `api`. Bots can connect after [`Server::open`].
     ///
     /// # Errors
@@ -131,13 +114,13 @@ impl Server {
     ) -> Result<Self, RefusedUrl> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let is_member = watch::Sender::new(false);
-        let (behind, stopped) = (Arc::new(OnceLock::new()), stop.clone());
-        let known = Arc::clone(&behind);
-        let shards = move || match known.get() {
-            Some(Behind::Cluster(gateway)) => {
-                gateway.shards().map_or(1, |it| it.get().min(BOT_SHARDS_MAX))
-            }
-            _ => 1,
+        let gateway = Arc::new(OnceLock::new());
+        let known = Arc::clone(&gateway);
+        let shards = move || {
+            known
+                .get()
+                .and_then(GatewayPort::shards)
+                .map_or(1, |total| total.get().min(BOT_SHARDS_MAX))
         };
         let count = CONNECTIONS_MAX + if port.kind == PortKind::Gateway { QUERIES_MAX } else { 0 };
         let places =
@@ -146,13 +129,13 @@ impl Server {
             Rest::new(api, token, is_member.subscribe(), port, stop.clone())?.recommending(shards);
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
         let shared = EndpointState {
-            behind,
+            gateway,
             is_member,
             rest,
             gateways,
             places: places.clone(),
             queries: Semaphore::new(QUERIES_MAX),
-            stop: stopped,
+            stop: stop.clone(),
             tasks: tasks.clone(),
         };
         let shared = Arc::new(shared);
@@ -169,19 +152,12 @@ impl Server {
         Ok(Self { shared, stop, tasks, requests })
     }
 
-    /// Lets bots connect. Call it once the node is a member of its cluster.
-    pub fn open(&self, hub: Hub) {
-        let _ = self.shared.behind.set(Behind::Node(Arc::new(hub)));
-        self.shared.is_member.send_replace(true);
-    }
-
-    /// The same for the cluster's gateway. Bots are refused until all nodes can read claims.
-    pub fn open_gateway(&self, gateway: GatewayPort) {
-        let _ = self.shared.behind.set(Behind::Cluster(gateway));
+    /// Lets bots connect. Call it once the node is a member of its cluster. Bots are refused until all nodes can read claims.
+    pub fn open(&self, gateway: GatewayPort) {
+        let _ = self.shared.gateway.set(gateway);
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            while matches!(shared.behind.get(), Some(Behind::Cluster(it)) if it.shards().is_none())
-            {
+            while shared.gateway.get().is_some_and(|gateway| gateway.shards().is_none()) {
                 sleep(FORMAT_EVERY).await;
             }
             shared.is_member.send_replace(true);
@@ -250,7 +226,7 @@ impl SimulatedPort {
     }
 
     pub fn publish_dropped(&self) {
-        if let Some(Behind::Cluster(port)) = self.shared.behind.get() {
+        if let Some(port) = self.shared.gateway.get() {
             port.relay.backlogs().publish_dropped();
         }
     }
@@ -333,12 +309,13 @@ impl EndpointState {
             traffic::refused("a foreign web page");
             return refuse(StatusCode::FORBIDDEN, FOREIGN_PAGE);
         }
-        if self.rest.port.kind == PortKind::Gateway && request.uri().path().starts_with("/apolo/") {
+        if self.rest.port.kind == PortKind::RestOnly {
+            return self.rest.answer(request).await;
+        }
+        if request.uri().path().starts_with("/apolo/") {
             return Box::pin(self.answer_own(request)).await;
         }
-        let has_gateway = self.rest.port.kind != PortKind::RestOnly;
-        let accept = if has_gateway { accept_upgrade(&request) } else { None };
-        let Some(accept) = accept else {
+        let Some(accept) = accept_upgrade(&request) else {
             return self.rest.answer(request).await;
         };
         let mut is_member = self.is_member.subscribe();
@@ -414,9 +391,7 @@ impl EndpointState {
         };
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            if let (Ok(upgraded), Some(Behind::Cluster(gateway))) =
-                (upgrade.await, shared.behind.get())
-            {
+            if let (Ok(upgraded), Some(gateway)) = (upgrade.await, shared.gateway.get()) {
                 Box::pin(own_api::serve(gateway, TokioIo::new(upgraded))).await;
             }
             drop(place);
@@ -441,29 +416,13 @@ impl EndpointState {
     async fn gateway(&self) -> Option<&GatewayPort> {
         let mut is_member = self.is_member.subscribe();
         drop(timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await);
-        match self.behind.get()? {
-            Behind::Cluster(gateway) => Some(gateway),
-            Behind::Node(_) => None,
-        }
+        self.gateway.get()
     }
 
     async fn serve(&self, socket: frames::Socket, accepted: Accepted<'_>) {
         sleep(HELLO_AFTER).await;
-        match self.behind.get() {
-            Some(Behind::Cluster(gateway)) => {
-                GatewayConnection::serve(gateway, socket, accepted).await
-            }
-            Some(Behind::Node(hub)) => {
-                PerNodeConnection::serve(
-                    hub,
-                    socket,
-                    accepted,
-                    self.rest.answered(),
-                    &self.rest.notes,
-                )
-                .await;
-            }
-            None => {}
+        if let Some(gateway) = self.gateway.get() {
+            GatewayConnection::serve(gateway, socket, accepted).await;
         }
     }
 }

@@ -11,8 +11,3 @@ pub(super) fn began(how: &'static str) {
 pub(super) fn refused(reason: &'static str) {
     counter!("apolo_discord_endpoint_refused_total", "reason" => reason).increment(1);
 }
-
-/// Events were skipped because the bot crashed on them.
-pub(super) fn skipped(events: u64) {
-    counter!("apolo_discord_endpoint_events_skipped_total").increment(events);
-}

@@ -103,7 +103,7 @@ impl Relay {
                 {
                     warned = Some(Instant::now());
                     warn!(
-                        "processes on --gateway-addr get no events of this node's shards: first stop those that are connected to its --discord-addr or --bot-addr in the group `bot`"
+                        "processes on --gateway-addr get no events of this node's shards: first stop those that are connected to its --bot-addr in the group `bot`"
                     );
                 }
                 (false, true) => {

@@ -16,7 +16,6 @@ mod known;
 mod notice;
 mod one_pass;
 mod outcome;
-mod point;
 mod route;
 mod suspects;
 
@@ -28,10 +27,8 @@ pub(crate) use known::KnownGuilds;
 pub use notice::{LostRange, Notice};
 #[doc(hidden)]
 pub use outcome::{EventOutcome, PendingOutcome};
-#[doc(hidden)]
-pub use point::DeliveryPoint;
 pub use route::guild_of;
-pub use suspects::{EventIdentity, Suspects};
+pub(crate) use suspects::Suspects;
 
 use std::{error::Error, fmt, future, sync::Arc};
 
@@ -135,18 +132,6 @@ pub trait DynBot: Send + Sync + fmt::Debug + 'static {
     ) -> BoxFuture<'static, HandlerResult> {
         let _ = (context, guild, before);
         future::ready(Ok(())).boxed()
-    }
-
-    /// Changes when the bot asks how far each shard's events have been delivered to it. `None` for a bot that never
-    /// asks.
-    fn asks_for_points(&self) -> Option<watch::Receiver<u64>> {
-        None
-    }
-
-    /// Receives the answer to such a request. Also called once when a shard starts.
-    #[doc(hidden)]
-    fn take_point(&self, point: DeliveryPoint) {
-        let _ = point;
     }
 }
 

@@ -18,8 +18,6 @@ pub enum EventOutcome {
     Handled,
     /// The bot has failed to handle the event, which is not delivered again.
     Failed(HandlerError),
-    /// The next event of the guild may start, but the checkpoint stays before this one until it is acknowledged.
-    Later(PendingOutcome),
     /// The checkpoint stays before the event, so that the shard's next owner gets it. Only for a shard that is
     /// stopping: while a shard runs, Discord would not send the event again.
     LeftToNextOwner,
@@ -37,14 +35,11 @@ pub enum PendingOutcome {
 impl PendingOutcome {
     /// Waits for the outcome as a handler would. For an event that is left to the next owner, this never ends, which
     /// keeps the checkpoint before it.
-    pub async fn into_handler_result(mut self) -> HandlerResult {
-        loop {
-            match self.await {
-                EventOutcome::Handled => return Ok(()),
-                EventOutcome::Failed(error) => return Err(error),
-                EventOutcome::Later(later) => self = later,
-                EventOutcome::LeftToNextOwner => return std::future::pending().await,
-            }
+    pub async fn into_handler_result(self) -> HandlerResult {
+        match self.await {
+            EventOutcome::Handled => Ok(()),
+            EventOutcome::Failed(error) => Err(error),
+            EventOutcome::LeftToNextOwner => std::future::pending().await,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Finds events on which the bot crashes.
 //!
-//! Discord never repeats an event in a new session, but this endpoint does. So a bot that crashes on an event would
+//! Discord never repeats an event in a new session, but the cluster's gateway does. So a bot that crashes on an event would
 //! crash again and again. After two crashes with the same unhandled events, the next process gets these events in small
 //! groups. If it crashes too, its group is skipped. If it crashes without a group, no event is to blame. Pure.
 
@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apolo_base::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
-#[doc(hidden)]
-pub type EventIdentity = (ShardId, SessionNumber, Sequence);
+pub(crate) type EventIdentity = (ShardId, SessionNumber, Sequence);
 
 /// After this many crashes, an event is suspected. A single crash may have any cause, such as a `kill -9`.
 const DEATHS_MAX: u32 = 2;
@@ -23,8 +22,7 @@ const GROUP_MIN: usize = 8;
 
 /// Counts the crashes for each unhandled event.
 #[derive(Debug, Default)]
-#[doc(hidden)]
-pub struct Suspects {
+pub(crate) struct Suspects {
     deaths: BTreeMap<EventIdentity, u32>,
     /// The group on which a third process crashed.
     condemned: BTreeSet<EventIdentity>,
@@ -33,7 +31,7 @@ pub struct Suspects {
 impl Suspects {
     /// Records that a process has crashed while these events were unhandled. Earlier suspects that are not among them
     /// are cleared. With `in_groups`, the events are a single group, which is then skipped.
-    pub fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
+    pub(crate) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
             if self.condemned.is_empty() {
@@ -48,7 +46,7 @@ impl Suspects {
     }
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
-    pub fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
+    pub(crate) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
         let is_suspect =
             |place: &EventIdentity| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
         let suspects = waiting.filter(is_suspect).count();
@@ -56,7 +54,7 @@ impl Suspects {
     }
 
     /// Whether to skip an event. Returns `true` once for each.
-    pub fn is_condemned(&mut self, place: EventIdentity) -> bool {
+    pub(crate) fn is_condemned(&mut self, place: EventIdentity) -> bool {
         self.condemned.remove(&place)
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::agent::ShardActivity;
 use apolo_base::codec::{self, CodecError};
-use apolo_base::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
+use apolo_base::model::{Checkpoint, Epoch, GuildId, Sequence, ShardId};
 
 const VERSION: u8 = 1;
 
@@ -33,7 +33,8 @@ pub struct NodeFacts {
     pub copy_bytes: u64,
     /// Whether it was started with `--new-sessions`.
     pub renews_sessions: bool,
-    pub processes: Vec<PortProcess>,
+    /// Always sent empty, and ignored. A node of 0.7.0 can't read the message without this list.
+    pub retired: Vec<(u32, u64)>,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -92,4 +93,17 @@ pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<NodeFacts>(bytes);
     codec::fuzz::<NodeSample>(bytes);
     codec::fuzz::<NamedSample>(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_keep_their_bytes() {
+        let facts = NodeFacts { free_bytes: Some(5), copy_bytes: 7, ..NodeFacts::default() };
+
+        assert_eq!(encode(&facts), [1, 1, 5, 7, 0, 0]);
+        assert_eq!(decode::<NodeFacts>(&[1, 1, 5, 7, 0, 1, 2, 3]).unwrap().copy_bytes, 7);
+    }
 }

@@ -89,7 +89,8 @@ impl Consumer {
         timeout(DEADLINE, answered).await.expect("an end")
     }
 
-    async fn next(&mut self) -> Option<Value> {
+    /// The next frame, however long it takes.
+    pub(super) async fn next(&mut self) -> Option<Value> {
         loop {
             let message = self.0.next().await?.ok()?;
             if message.is_close() {

@@ -1,6 +1,7 @@
 //! Tests bots in other languages, which connect to a node as consumers. Discord is simulated.
 
 mod client;
+pub(crate) mod cluster;
 mod events;
 pub(crate) mod guilds;
 mod hostile;

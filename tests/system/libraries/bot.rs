@@ -50,7 +50,7 @@ impl Script {
         self.run(url, &[("DIES_OF", dies_of)])
     }
 
-    /// Starts one of several processes that share the node's shards.
+    /// Starts one of several processes that share the bot's guilds.
     pub(super) fn start_share(self, url: &str, index: u32, processes: u32) -> Bot {
         let (shards, count) = (format!("[{index}]"), processes.to_string());
         self.run(url, &[("SHARDS", &shards), ("SHARD_COUNT", &count)])

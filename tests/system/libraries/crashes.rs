@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use apolo::simulator::world::EventKind;
 
-use super::{
-    bot::Script,
-    stage::{Port, Stage},
-};
+use super::{bot::Script, stage::Stage};
 
 /// The bot is stopped while these messages are sent, so that each new process gets all of them at once.
 const MESSAGES: usize = 24;
@@ -21,7 +18,7 @@ async fn a_bot_that_crashes_on_a_message_does_so_three_times_and_gets_nearly_all
     if !script.can_run() {
         return;
     }
-    let stage = Stage::single(Port::PerNode, &[]).await;
+    let stage = Stage::single(&["--repeats=on"]).await;
     let mut bot = script.start(&stage.url(0));
     bot.ready().await;
     bot.kill().await;

@@ -4,7 +4,7 @@ use apolo::simulator::world::EventKind;
 
 use super::{
     bot::Script,
-    stage::{Port, SHARDS, Stage},
+    stage::{SHARDS, Stage},
 };
 
 /// Restarts the bot and then the node, while members join and leave. Each new process of the bot must have all members,
@@ -14,7 +14,7 @@ async fn has_its_members_after_a_restart(script: Script) {
     if !script.can_run() {
         return;
     }
-    let mut stage = Stage::single(Port::PerNode, &["--intents=GUILDS,GUILD_MEMBERS"]).await;
+    let mut stage = Stage::single(&["--intents=GUILDS,GUILD_MEMBERS", "--repeats=on"]).await;
     let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
     bot.knows(|| stage.guilds()).await;

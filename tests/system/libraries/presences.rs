@@ -6,7 +6,7 @@ use apolo::{GuildId, simulator::world::EventKind};
 
 use super::{
     bot::{Bot, Script},
-    stage::{Port, Stage},
+    stage::Stage,
 };
 
 /// Starts the bot, and checks that it has all members and owners and its own status, and notices members who leave.
@@ -32,7 +32,7 @@ async fn a_discord_py_bot_with_all_intents_has_members_and_presences_also_after_
     if !script.can_run() {
         return;
     }
-    let mut stage = Stage::single(Port::PerNode, &["--intents=discord.Intents.all()"]).await;
+    let mut stage = Stage::single(&["--intents=discord.Intents.all()", "--repeats=on"]).await;
 
     let mut first = start_and_check(script, &stage).await;
     first.kill().await;

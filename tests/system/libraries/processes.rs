@@ -8,13 +8,13 @@ use apolo::ShardId;
 
 use super::{
     bot::{Bot, Script},
-    stage::{Port, SHARDS, Stage},
+    stage::{SHARDS, Stage},
 };
 
 /// Each process has the guilds of its own shard. A new process replaces a running one: it is ready before the old one
 /// is stopped, no message is lost, and none reaches both.
-async fn a_bot_is_deployed_without_a_gap(script: Script, port: Port) {
-    let stage = Stage::single(port, &["--repeats=on"]).await;
+async fn a_bot_is_deployed_without_a_gap(script: Script) {
+    let stage = Stage::single(&["--repeats=on"]).await;
     let start = |shard| script.start_share(&stage.url(0), shard, SHARDS);
     let mut bots = [start(0), start(1)];
     for (shard, bot) in (0..).zip(&mut bots) {

@@ -12,15 +12,15 @@ use apolo::simulator::{Fault, Options, When, world::EventKind};
 
 use super::{
     bot::{Bot, Script},
-    stage::{Port, SHARDS, Stage},
+    stage::{SHARDS, Stage},
 };
 
 /// Lets guilds come and go, kills the bot, kills the node, and lets Discord drop the sessions. After each step the bot
 /// must know its guilds as they are and have every message. It must not report a join or leave that did not happen, and
 /// no shard may identify while Discord still has its session.
 #[expect(clippy::print_stderr, reason = "it measures, too")]
-async fn a_bot_lives_through_restarts(script: Script, port: Port) {
-    let mut stage = Stage::single(port, &["--repeats=on"]).await;
+async fn a_bot_lives_through_restarts(script: Script) {
+    let mut stage = Stage::single(&["--repeats=on"]).await;
     // The bot and the node start at the same time, as after a reboot of their machine.
     let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
@@ -94,7 +94,7 @@ async fn a_session_that_discord_has_ended_costs_no_waiting_messages_in_a_later_r
     }
     let discord = Options { guilds: 50, tiny_guilds: true, ..small_bot(1, 0.0) };
     let mut nodes = Nodes::start_with(discord, 1, &["--repeats=on"]).await;
-    let (url, guild) = (Port::Gateway.url(&nodes, 0), nodes.guilds()[0]);
+    let (url, guild) = (format!("http://{}", nodes.gateway(0)), nodes.guilds()[0]);
     let write = |nodes: &Nodes, count| -> BTreeSet<_> {
         (0..count).map(|_| happen(&nodes.discord, guild, EventKind::MessageCreate)).collect()
     };

@@ -1,4 +1,4 @@
-//! Nodes as a bot sees them on one of their ports, and the events that a test causes for it.
+//! Nodes as a bot sees them, and the events that a test causes for it.
 
 use std::collections::BTreeSet;
 
@@ -26,54 +26,24 @@ const CHANGES: [EventKind; 5] = [
     EventKind::GuildUpdate,
 ];
 
-/// Where the bot connects.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Port {
-    /// The cluster's gateway, by default 7420.
-    Gateway,
-    /// By default 3002.
-    PerNode,
-}
-
-impl Port {
-    /// The address that a bot uses instead of Discord's.
-    pub(super) fn url(self, nodes: &Nodes, nth: usize) -> String {
-        match self {
-            Self::Gateway => format!("http://{}", nodes.gateway(nth)),
-            Self::PerNode => format!("http://{}", nodes.addresses[nth].per_node),
-        }
-    }
-}
-
 pub(super) struct Stage {
     pub(super) nodes: Nodes,
-    port: Port,
 }
 
 impl Stage {
     /// Starts one node, and does not wait for it.
-    pub(super) async fn single(port: Port, settings: &[&str]) -> Self {
-        Self { nodes: Nodes::launch(small_bot(SHARDS, 0.0), 1, settings).await, port }
-    }
-
-    /// Starts one node with one shard, at a Discord that lets a shard identify every five seconds.
-    pub(super) async fn with_slow_identifies(port: Port) -> Self {
-        let discord = Options { guilds: 30, max_concurrency: 1, ..small_bot(1, 0.0) };
-        Self { nodes: Nodes::start_with(discord, 1, &[]).await, port }
+    pub(super) async fn single(settings: &[&str]) -> Self {
+        Self { nodes: Nodes::launch(small_bot(SHARDS, 0.0), 1, settings).await }
     }
 
     /// Starts two nodes, and does not wait for them.
-    pub(super) async fn pair(port: Port, discord: Options) -> Self {
-        Self { nodes: Nodes::launch(discord, 2, &[]).await, port }
+    pub(super) async fn pair(discord: Options) -> Self {
+        Self { nodes: Nodes::launch(discord, 2, &[]).await }
     }
 
-    /// Starts three nodes, and waits until the cluster is whole.
-    pub(super) async fn three(port: Port, discord: Options) -> Self {
-        Self { nodes: Nodes::start_with(discord, 3, &[]).await, port }
-    }
-
+    /// The address that a bot uses instead of Discord's.
     pub(super) fn url(&self, nth: usize) -> String {
-        self.port.url(&self.nodes, nth)
+        format!("http://{}", self.nodes.gateway(nth))
     }
 
     /// Kills the first node, and starts it again.
@@ -111,13 +81,6 @@ impl Stage {
 
     pub(super) fn guilds_of(&self, shards: impl IntoIterator<Item = ShardId>) -> Guilds {
         Guilds::real(&self.nodes.discord, shards, self.nodes.shards)
-    }
-
-    /// The shards whose guilds a bot has.
-    pub(super) fn shards_of(&self, guilds: &Guilds) -> BTreeSet<ShardId> {
-        let has =
-            |shard: &ShardId| self.ids_of(*shard).iter().any(|id| guilds.has(&id.to_string()));
-        self.nodes.shards.shards().filter(has).collect()
     }
 
     /// Causes changes and messages in each guild. Returns the ids of the messages.

@@ -2,17 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    bot::Script,
-    stage::{Port, Stage},
-};
+use super::{bot::Script, stage::Stage};
 
 /// The library must be told where to connect, and again after the bot has crashed.
 async fn joins_a_voice_channel(script: Script) {
     if !script.can_run() {
         return;
     }
-    let stage = Stage::single(Port::PerNode, &[]).await;
+    let stage = Stage::single(&[]).await;
 
     for _ in 0..2 {
         let mut bot = script.start(&stage.url(0));

@@ -149,11 +149,11 @@ async fn every_command_arrives_at_a_node_of_three_whose_clock_is_wrong_and_jumps
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_command_arrives_at_the_per_node_port_while_the_clock_is_ahead() {
+async fn every_command_arrives_at_a_single_node_whose_clock_is_ahead() {
     let Some(library) = library() else { return };
     let nodes = start_quiet(library, 1, "+120").await;
 
-    let process = Process::start(nodes.addresses[0].per_node, [0, 1]).await;
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
 
     gets_commands(&nodes, &process, "the commands").await;
 }

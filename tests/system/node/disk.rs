@@ -45,7 +45,7 @@ impl SmallDisk {
 fn start(node: &mut Nodes, disk: &SmallDisk) {
     node.data_dirs[0] = disk.0.path().join("data");
     let mut command = node.node_command(0);
-    command.env_remove("APOLO_CA_DIR").env_remove("APOLO_DISCORD_ADDR");
+    command.env_remove("APOLO_CA_DIR");
     node.spawn(0, command).expect("the node starts");
 }
 

@@ -39,7 +39,7 @@ impl Report {
         let mut doctor = tokio::process::Command::from(apolo());
         doctor
             .args(["doctor", "--http-addr=127.0.0.1:0", "--bot-addr=none"])
-            .args(["--gateway-addr=none", "--discord-addr=none"])
+            .arg("--gateway-addr=none")
             .args(words)
             .envs([("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)])
             .env("APOLO_DATA_DIR", folder.path())

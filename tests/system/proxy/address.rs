@@ -1,9 +1,8 @@
-//! Tests the address of the endpoint, and what happens if it can't be used.
+//! Tests the address of the gateway, and what happens if it can't be used.
 
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    sync::Arc,
 };
 
 use apolo::{
@@ -22,15 +21,15 @@ fn taken() -> (TcpListener, SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_node_on_a_machine_starts_without_the_endpoint() {
+async fn a_second_node_on_a_machine_starts_without_the_gateway() {
     let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
     let (_first, default) = taken();
     let mut config = configure(Config::default(), &discord, &directory);
-    config.discord_addr = Some(default);
+    config.gateway_addr = Some(default);
 
-    let node = Box::pin(start(config, Arc::default())).await.expect("it starts");
+    let node = start(config).await.expect("it starts");
 
-    assert_eq!(node.discord_addr(), None);
+    assert_eq!(node.gateway_addr(), None);
     node.shutdown().await;
 }
 
@@ -38,25 +37,25 @@ async fn a_second_node_on_a_machine_starts_without_the_endpoint() {
 async fn an_address_that_was_asked_for_and_is_taken_is_an_error() {
     let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
     let (_first, asked) = taken();
-    let flags = BTreeMap::from([("discord-addr", asked.to_string())]);
+    let flags = BTreeMap::from([("gateway-addr", asked.to_string())]);
     let loaded = config::load(&Sources { flags, ..Sources::default() }).expect("it is valid");
     let config = configure(loaded.config, &discord, &directory);
 
-    let error = Box::pin(start(config, Arc::default())).await.expect_err("the port is taken");
+    let error = start(config).await.expect_err("the port is taken");
 
     let NodeError::Http(error) = error else { panic!("{error}") };
-    assert!(error.advice().contains("--discord-addr"), "{}", error.advice());
+    assert!(error.advice().contains("--gateway-addr"), "{}", error.advice());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_none_there_is_no_endpoint() {
+async fn with_none_there_is_no_gateway() {
     let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
-    let flags = BTreeMap::from([("discord-addr", "none".to_owned())]);
+    let flags = BTreeMap::from([("gateway-addr", "none".to_owned())]);
     let loaded = config::load(&Sources { flags, ..Sources::default() }).expect("it is valid");
     let config = configure(loaded.config, &discord, &directory);
 
-    let node = Box::pin(start(config, Arc::default())).await.expect("it starts");
+    let node = start(config).await.expect("it starts");
 
-    assert_eq!(node.discord_addr(), None);
+    assert_eq!(node.gateway_addr(), None);
     node.shutdown().await;
 }

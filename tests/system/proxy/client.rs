@@ -1,20 +1,17 @@
 //! A bot's process that reads only when the test says so.
 
-use std::time::Duration;
-
 use harness::{
     DEADLINE,
     bot::{self, Closed, Connection},
     process::Got,
-    until,
 };
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{Beside, TOKEN};
 
-/// If no payload comes within this time, a test takes it that none will.
-const QUIET: Duration = Duration::from_millis(300);
+/// The intents `GUILDS` and `DIRECT_MESSAGE_TYPING`.
+const INTENTS: u64 = 1 | 1 << 14;
 
 /// Dropping it has the effect of `kill -9`.
 pub(super) struct Client {
@@ -24,14 +21,11 @@ pub(super) struct Client {
 
 impl Client {
     /// Connects, and checks the HELLO.
-    pub(super) async fn connect(url: &str, heartbeat_ms: u64) -> Self {
+    pub(super) async fn connect(url: &str) -> Self {
         let connection = timeout(DEADLINE, Connection::open(url)).await.expect("an answer");
         let mut bot = Self { connection: connection.expect("it is let in"), got: Got::default() };
         let hello = bot.hear().await.expect("HELLO");
-        assert_eq!(
-            (&hello["op"], &hello["d"]["heartbeat_interval"]),
-            (&json!(10), &json!(heartbeat_ms))
-        );
+        assert_eq!((&hello["op"], &hello["d"]["heartbeat_interval"]), (&json!(10), &json!(10_000)));
         bot
     }
 
@@ -42,7 +36,7 @@ impl Client {
 
     /// Identifies with these fields, besides the usual ones.
     pub(super) async fn identify(&mut self, fields: Value) {
-        let mut identify = bot::identify(TOKEN, 1, &fields);
+        let mut identify = bot::identify(TOKEN, INTENTS, &fields);
         identify["d"]["shard"] = fields.get("shard").cloned().unwrap_or_else(|| json!([0, 1]));
         self.got.sequence = 0;
         self.say(&identify).await;
@@ -66,12 +60,10 @@ impl Client {
         }
     }
 
-    /// Cuts the connection, and resumes the session. With `waits`, the node first notices that the bot has gone.
-    pub(super) async fn resume(self, beside: &Beside, waits: bool) -> Self {
+    /// Cuts the connection, and resumes the session.
+    pub(super) async fn resume(self, beside: &Beside) -> Self {
         let Self { connection, got } = self;
         drop(connection);
-        until("the bot has gone", async || !waits || beside.consumers.groups()[0].consumers == 0)
-            .await;
         let mut bot = Self { got, ..beside.connect().await };
         bot.say(&bot::resume(TOKEN, &bot.got.session, bot.got.sequence)).await;
         assert_eq!(bot.hear().await.expect("it is connected")["t"], "RESUMED");
@@ -94,23 +86,6 @@ impl Client {
             }
         };
         timeout(DEADLINE, heard).await.expect("a payload, or the end")
-    }
-
-    /// Reads, and so answers pings, until nothing comes for [`QUIET`]. Returns the number of payloads.
-    pub(super) async fn hear_all(&mut self) -> usize {
-        let mut payloads = 0;
-        while let Ok(heard) = timeout(QUIET, self.hear()).await {
-            heard.expect("it is connected");
-            payloads += 1;
-        }
-        payloads
-    }
-
-    /// Reads until the process has this many messages.
-    pub(super) async fn hear_messages(&mut self, messages: usize) {
-        while self.got.messages.len() < messages {
-            self.hear().await.expect("it is connected");
-        }
     }
 
     /// Reads until the connection ends.

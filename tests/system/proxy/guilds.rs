@@ -13,9 +13,6 @@ use super::{
     scripted::{Scripted, guild},
 };
 
-/// The intents `GUILDS` and `DIRECT_MESSAGE_TYPING`.
-const GUILDS_AND_TYPING: u64 = 1 | 1 << 14;
-
 /// Longer than the node waits for its shards.
 const SLOW_START: Duration = Duration::from_secs(11);
 
@@ -38,36 +35,18 @@ async fn story(discord: &Scripted, bot: &mut Client) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_follows_a_ready_until_it_has_been_read_on_either_port() {
-    for is_on_gateway in [true, false] {
-        let (mut discord, mut config) = (Scripted::start().await, Config::default());
-        config.gateway_addr = is_on_gateway.then_some(([127, 0, 0, 1], 0).into());
-        let beside = discord.node(config).await;
-        discord.ready(&[7]).await;
-        discord.introduce(7, &[]);
-        let mut identify = json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } });
-        let mut bot = if let Some(gateway) = beside.node.gateway_addr() {
-            Client::connect(&format!("ws://{gateway}/"), 10_000).await
-        } else {
-            identify["d"]["properties"] = json!({ "browser": "@discordjs/ws 1.2.3" });
-            beside.connect().await
-        };
+async fn nothing_follows_a_ready_until_it_has_been_read() {
+    let mut discord = Scripted::start().await;
+    let beside = discord.node(Config::default()).await;
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    let mut bot = beside.connect().await;
 
-        bot.say(&identify).await;
-        assert!(bot.frame().await.is_ok_and(|it| it.is_some_and(|it| it["t"] == "READY")));
-        assert_eq!(bot.frame().await, Ok(None), "a ping after the first READY");
-        bot.event("GUILD_CREATE").await;
+    bot.say(&json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } })).await;
 
-        // On the per-node port, discord.js gets a guild that it does not have with a second READY.
-        if !is_on_gateway {
-            discord.introduce(8, &[]);
-            bot.event("READY").await;
-            assert_eq!(bot.frame().await, Ok(None), "a ping after the second READY");
-            // That READY also names the known guild, so discord.js waits for it too.
-            let expected = ["GUILD_CREATE 7 true", "GUILD_CREATE 8 false"];
-            assert_eq!(story(&discord, &mut bot).await, expected);
-        }
-    }
+    assert!(bot.frame().await.is_ok_and(|it| it.is_some_and(|it| it["t"] == "READY")));
+    assert_eq!(bot.frame().await, Ok(None), "a ping after READY");
+    bot.event("GUILD_CREATE").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,18 +133,14 @@ async fn a_join_of_an_unavailable_guild_is_passed_on() {
     assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 true", "GUILD_CREATE 8 false"]);
 }
 
-async fn story_of_a_new_session(library: &str, is_on_gateway: bool) -> Vec<String> {
+async fn story_of_a_new_session(library: &str) -> Vec<String> {
     let mut discord = Scripted::start().await;
-    let mut config = Config::default();
-    config.gateway_addr = is_on_gateway.then_some(([127, 0, 0, 1], 0).into());
-    let beside = discord.node(config).await;
+    let beside = discord.node(Config::default()).await;
     discord.ready(&[7, 8]).await;
     discord.introduce(7, &[70, 71]);
     discord.introduce(8, &[]);
-    let mut bot =
-        if is_on_gateway { beside.connect_to_gateway().await } else { beside.connect().await };
-    bot.identify(json!({ "intents": GUILDS_AND_TYPING, "properties": { "browser": library } }))
-        .await;
+    let mut bot = beside.connect().await;
+    bot.identify(json!({ "properties": { "browser": library } })).await;
     bot.ready().await;
 
     // Between the sessions, the bot leaves a guild, and a channel is deleted.
@@ -177,19 +152,8 @@ async fn story_of_a_new_session(library: &str, is_on_gateway: bool) -> Vec<Strin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_session_of_discord_is_an_outage_for_every_library() {
-    let (python, unknown) = tokio::join!(
-        story_of_a_new_session("discord.py", false),
-        story_of_a_new_session("JDA", false)
-    );
-
-    assert_eq!(unknown, ["GUILD_DELETE 8 null", "GUILD_DELETE 7 true", "GUILD_CREATE 7 false"]);
-    assert_eq!(python, [unknown, vec!["CHANNEL_DELETE 71 null".to_owned()]].concat());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn on_the_gateway_discord_py_learns_of_a_channel_that_was_deleted_during_an_outage() {
-    let story = story_of_a_new_session("discord.py", true).await;
+async fn discord_py_learns_of_a_channel_that_was_deleted_during_an_outage() {
+    let story = story_of_a_new_session("discord.py").await;
 
     assert_eq!(story[story.len() - 2..], ["GUILD_CREATE 7 false", "CHANNEL_DELETE 71 null"]);
 }

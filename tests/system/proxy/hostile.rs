@@ -29,7 +29,7 @@ async fn a_bot_that_can_not_be_served_is_told_why() {
         (json!({ "op": 2, "d": {} }), 4004),
         (identify("another", 1, [0, 1]), 4004),
         (bot::resume("another", "x", 1), 4004),
-        (identify(TOKEN, 1, [1, 2]), 4010),
+        (identify(TOKEN, 1, [2, 2]), 4010),
         (identify(TOKEN, 1 << 15, [0, 1]), 4014),
         (json!({ "op": 12 }), 4001),
         (json!([]), 4002),
@@ -49,7 +49,7 @@ async fn a_bot_that_can_not_be_served_is_told_why() {
 async fn bytes_that_are_no_frames_and_half_frames_end_and_the_next_bot_is_served() {
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let address = beside.node.discord_addr().expect("it listens");
+    let address = beside.node.gateway_addr().expect("it listens");
     let mut random = StdRng::seed_from_u64(4);
     for round in 0..60 {
         let mut stream = TcpStream::connect(address).await.expect("it listens");
@@ -78,9 +78,9 @@ async fn connections_that_say_nothing_get_503_and_keep_no_bot_out() {
     const SOON: Duration = Duration::from_secs(15);
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let address = beside.node.discord_addr().expect("it listens");
+    let address = beside.node.gateway_addr().expect("it listens");
     let mut silent = Vec::new();
-    for _ in 0..1_100 {
+    for _ in 0..2_100 {
         silent.push(TcpStream::connect(address).await.expect("it listens"));
     }
 

@@ -13,9 +13,8 @@ use apolo::{
 };
 use harness::until;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::{Beside, client::Client, configure};
+use super::{Beside, client::Client};
 
 /// Starts a simulated Discord where only the test causes events. Some of its guilds need several chunks.
 async fn discord() -> Simulator {
@@ -25,11 +24,17 @@ async fn discord() -> Simulator {
 }
 
 async fn beside(discord: &Simulator) -> Beside {
-    let directory = TempDir::new().expect("a directory");
-    let mut config = configure(Config::default(), discord, &directory);
-    config.discord_addr = Some(([127, 0, 0, 1], 0).into());
+    let mut config = Config::default();
     config.intents = Intents::parse("GUILDS,GUILD_MEMBERS").expect("they exist");
-    Box::pin(Beside::start_with(config, directory, Default::default())).await
+    Beside::start_with(discord, config).await
+}
+
+/// A process with the intents `GUILDS` and `GUILD_MEMBERS` that has its guilds.
+async fn process(beside: &Beside) -> Client {
+    let mut bot = beside.connect().await;
+    bot.identify(json!({ "intents": 0b11 })).await;
+    bot.ready().await;
+    bot
 }
 
 /// The guild whose member count is closest to `members`.
@@ -85,7 +90,7 @@ fn frames(chunks: &[Value]) -> Vec<Value> {
 async fn the_node_answers_as_discord_does_once_it_has_a_guilds_members() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.bot().await;
+    let mut bot = process(&beside).await;
     let guild = guild_of(&discord, 2_500);
 
     let first = ask_for_all(&mut bot, guild).await;
@@ -117,7 +122,7 @@ async fn the_node_answers_as_discord_does_once_it_has_a_guilds_members() {
 async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() {
     let discord = discord().await;
     let mut beside = beside(&discord).await;
-    let mut bot = beside.bot().await;
+    let mut bot = process(&beside).await;
     let guild = guild_of(&discord, 60);
     ask_for_all(&mut bot, guild).await;
 
@@ -141,7 +146,7 @@ async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() 
 
         bot.close().await;
         beside = Box::pin(beside.restart()).await;
-        bot = beside.bot().await;
+        bot = process(&beside).await;
     }
 
     assert_eq!(discord.truth().member_requests, 4, "one for all, and three to compare");
@@ -151,7 +156,7 @@ async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() 
 async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.bot().await;
+    let mut bot = process(&beside).await;
     // If all chunks fitted into the kernel's buffers, the node could send the last before the bot reads the first.
     bot.connection.limit_receive_buffer(128 << 10).expect("it is open");
     let guild = guild_of(&discord, 20_000);
@@ -179,7 +184,7 @@ async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
 async fn a_new_session_makes_the_members_unknown() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.bot().await;
+    let mut bot = process(&beside).await;
     let guild = guild_of(&discord, 60);
     ask_for_all(&mut bot, guild).await;
 
@@ -188,7 +193,7 @@ async fn a_new_session_makes_the_members_unknown() {
     let session = || beside.node.registry().shards()[0].progress.session;
     until("a new session begins", async || session() == SessionNumber(2)).await;
     bot.close().await;
-    let mut bot = beside.bot().await;
+    let mut bot = process(&beside).await;
     ask(&mut bot, guild, json!({ "user_ids": "7" })).await;
 
     assert_eq!(discord.truth().member_requests, 2);

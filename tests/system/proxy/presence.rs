@@ -10,7 +10,6 @@ async fn start() -> (Scripted, Beside) {
     let mut discord = Scripted::start().await;
     let mut config = Config::default();
     config.presence = Some(Presence::parse("idle").expect("a presence"));
-    config.gateway_addr = Some(([127, 0, 0, 1], 0).into());
     let beside = discord.node(config).await;
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
@@ -19,10 +18,7 @@ async fn start() -> (Scripted, Beside) {
 
 /// Starts a process that identifies as discord.js does if the bot has set no presence.
 async fn process(beside: &Beside) -> Client {
-    identify(beside.connect().await).await
-}
-
-async fn identify(mut bot: Client) -> Client {
+    let mut bot = beside.connect().await;
     let empty = json!({ "activities": [], "afk": false, "since": null, "status": "online" });
     bot.identify(json!({ "properties": { "browser": "@discordjs/ws 1.2.3" }, "presence": empty }))
         .await;
@@ -63,7 +59,7 @@ async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node(
     set(&mut bot, json!("dnd")).await;
     assert_shown(&discord, &["dnd"]).await;
 
-    let mut bot = bot.resume(&beside, true).await;
+    let mut bot = bot.resume(&beside).await;
     discord.end_session();
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
@@ -79,9 +75,9 @@ async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_process() {
+async fn the_presence_outlasts_a_new_session_and_ends_with_its_process() {
     let (mut discord, beside) = start().await;
-    let mut first = identify(beside.connect_to_gateway().await).await;
+    let mut first = process(&beside).await;
     let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
     set(&mut first, json!("dnd")).await;
     first.while_reading(until("the bot's presence", async || last() == "dnd")).await;
@@ -95,6 +91,6 @@ async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_pr
     first.while_reading(until("it is shown again", async || is_again())).await;
     first.close().await;
 
-    let mut second = identify(beside.connect_to_gateway().await).await;
+    let mut second = process(&beside).await;
     second.while_reading(until("the node's presence", async || last() == "idle")).await;
 }

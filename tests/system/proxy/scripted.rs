@@ -10,12 +10,11 @@ use apolo::{
 use futures_util::{SinkExt as _, StreamExt as _};
 use harness::until;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use tokio_websockets::{Message, ServerBuilder};
 
-use super::{Beside, configure, discord};
+use super::{Beside, discord};
 
 pub(super) struct Scripted {
     rest: Simulator,
@@ -40,10 +39,7 @@ impl Scripted {
 
     /// Starts a node with these settings.
     pub(super) async fn node(&self, config: Config) -> Beside {
-        let directory = TempDir::new().expect("a directory");
-        let mut config = configure(config, &self.rest, &directory);
-        config.discord_addr = Some(([127, 0, 0, 1], 0).into());
-        Box::pin(Beside::start_with(config, directory, Arc::default())).await
+        Beside::start_with(&self.rest, config).await
     }
 
     /// Waits for the next IDENTIFY, and answers with a READY that names these guilds.

@@ -9,20 +9,6 @@ use tokio::time::Instant;
 use super::{Beside, discord};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bot_has_its_guilds_after_every_start_and_discord_sees_one_identify() {
-    let discord = discord(2, 50.0).await;
-    let beside = Beside::start(&discord).await;
-
-    for _ in 0..3 {
-        let bot = beside.bot().await;
-        assert_eq!(bot.got.guilds.len(), 20);
-    }
-
-    let truth = discord.truth();
-    assert_eq!((truth.identifies_accepted, truth.identifies_refused), (2, 0));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_bot_has_its_guilds_after_its_node_has_restarted() {
     let discord = discord(2, 50.0).await;
     let beside = Beside::start(&discord).await;
@@ -46,21 +32,6 @@ async fn a_heartbeat_is_not_answered_before_its_sender_has_noted_the_time() {
     assert_eq!(bot.hear().await.expect("it is connected")["op"], 11);
 
     assert!(sent.elapsed() >= Duration::from_millis(20), "{:?}", sent.elapsed());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_session_goes_on_where_its_process_has_read_it() {
-    let discord = discord(1, 0.0).await;
-    let beside = Beside::start(&discord).await;
-    let mut bot = beside.bot().await;
-    discord.set_event_rate(200.0);
-    bot.hear_messages(50).await;
-
-    let mut bot = bot.resume(&beside, false).await;
-
-    discord.set_event_rate(0.0);
-    bot.hear_all().await;
-    assert_eq!(beside.repeated(&bot.got.messages), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,23 +63,4 @@ async fn commands_reach_discord_over_their_guilds_shard() {
         bot.say(&json!({ "op": 8, "d": ask })).await;
         bot.until("its members", |heard| heard["d"]["nonce"] == *guild).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bot_without_a_connection_counts_as_absent_until_it_resumes() {
-    let discord = discord(1, 0.0).await;
-    let beside = Beside::start(&discord).await;
-    let bot = beside.bot().await;
-    let standing = || {
-        let group = beside.consumers.groups().remove(0);
-        (group.consumers, group.absent_ms.is_some())
-    };
-
-    let bot = bot.resume(&beside, true).await;
-    assert_eq!(standing(), (1, false));
-
-    let killed = Instant::now();
-    drop(bot);
-    until("the bot has gone", async || standing() == (0, true)).await;
-    assert!(killed.elapsed() < Duration::from_secs(30), "it can resume for 60 s");
 }

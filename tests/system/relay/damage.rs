@@ -18,19 +18,17 @@ use harness::{
 };
 use serde_json::json;
 
-use super::{Port, on_both_ports};
-
 const DAMAGED: &str = r#"apolo_guild_files_damaged_total{file="guilds""#;
 
 /// Starts a process of a library that takes guilds without identifying again.
-async fn start(nodes: &Nodes, port: Port, shard: [u32; 2]) -> Process {
+async fn start(nodes: &Nodes, shard: [u32; 2]) -> Process {
     let fields = json!({ "shard": shard, "properties": { "browser": "Eris" } });
-    Process::identify_with(port.of(nodes), &fields).await
+    Process::identify_with(nodes.gateway(0), &fields).await
 }
 
 /// Waits until the nodes have written all guilds.
-async fn has_all_guilds(nodes: &Nodes, port: Port) {
-    let process = start(nodes, port, [0, 1]).await;
+async fn has_all_guilds(nodes: &Nodes) {
+    let process = start(nodes, [0, 1]).await;
     nodes.is_known_to(&process, [0, 1]).await;
     process.close().await;
 }
@@ -47,14 +45,15 @@ pub(crate) fn cut_in_half(path: &Path) {
     file.set_len(file.metadata().expect("it is open").len() / 2).expect("it can be written");
 }
 
-async fn survey_repairs(port: Port) {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survey_brings_the_guilds_of_damaged_files_to_a_bot() {
     let nodes = Nodes::start(1, &[PATIENT]).await;
-    has_all_guilds(&nodes, port).await;
+    has_all_guilds(&nodes).await;
 
     flip_a_bit(&nodes.guild_file(0, ShardId(0)));
     cut_in_half(&nodes.guild_file(0, ShardId(1)));
     fs::remove_file(nodes.guild_file(0, ShardId(2))).expect("it exists");
-    let process = start(&nodes, port, [0, 1]).await;
+    let process = start(&nodes, [0, 1]).await;
 
     nodes.is_known_to(&process, [0, 1]).await;
     until("the damage is counted", async || nodes.metric(DAMAGED).await == 3.0).await;
@@ -63,14 +62,9 @@ async fn survey_repairs(port: Port) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survey_brings_the_guilds_of_damaged_files_to_a_bot_on_either_port() {
-    on_both_ports(survey_repairs).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
-    has_all_guilds(&nodes, Port::Gateway).await;
+    has_all_guilds(&nodes).await;
     let (owner, spent) = (nodes.owner(ShardId(0)).await, nodes.identifies_spent());
     let file = |nth| nodes.guild_file(nth, ShardId(0));
     // Soon after the start, other shards may still change their standby.
@@ -82,7 +76,7 @@ async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     until("the standby gets its copy again", async || sent() > before).await;
     nodes.are_whole().await;
     cut_in_half(&file(owner));
-    let process = start(&nodes, Port::Gateway, [0, 1]).await;
+    let process = start(&nodes, [0, 1]).await;
 
     nodes.is_known_to(&process, [0, 1]).await;
     assert_eq!(nodes.identifies_spent(), spent);
@@ -92,7 +86,7 @@ async fn owner_and_standby_repair_each_others_files_without_an_identify() {
 #[ignore = "long"]
 async fn a_process_whose_only_shard_has_no_copy_gets_its_events_while_surveys_fail() {
     let mut nodes = Nodes::start(1, &[PATIENT]).await;
-    has_all_guilds(&nodes, Port::Gateway).await;
+    has_all_guilds(&nodes).await;
     nodes.stop(0).await;
     fs::remove_file(nodes.guild_file(0, ShardId(0))).expect("it exists");
     nodes.discord.inject(Fault::NoReady).expect("it is valid");
@@ -101,20 +95,21 @@ async fn a_process_whose_only_shard_has_no_copy_gets_its_events_while_surveys_fa
     let guilds = nodes.discord.guild_ids(ShardId(0), nodes.shards);
     let message = happen(&nodes.discord, guilds[0], EventKind::MessageCreate);
 
-    let process = start(&nodes, Port::Gateway, [0, nodes.shards.get()]).await;
+    let process = start(&nodes, [0, nodes.shards.get()]).await;
 
     process.until("the message", |got| got.messages.contains(&message)).await;
     assert_eq!(process.got().named, guilds.into_iter().collect());
     assert_eq!(process.count("GUILD_CREATE"), 0, "a survey has brought the guilds");
 }
 
-async fn suspension_ends(port: Port) {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_started_while_the_copies_were_suspended_is_brought_up_to_date() {
     let (nodes, odd) = (Nodes::start(1, &[PATIENT]).await, [1, 2]);
     let is_noted = async || {
         let status = nodes.view(0).await.expect("it answers");
         status.shards.iter().all(|row| row.guilds_suspended)
     };
-    let first = start(&nodes, port, odd).await;
+    let first = start(&nodes, odd).await;
     nodes.is_known_to(&first, odd).await;
     // A folder in the place of a file fails every write, like a full disk.
     let blocked = nodes.guild_file(0, ShardId(0));
@@ -126,16 +121,11 @@ async fn suspension_ends(port: Port) {
     happen(&nodes.discord, guild, EventKind::RoleCreate);
     nodes.is_known_to(&first, odd).await;
     first.close().await;
-    let second = start(&nodes, port, odd).await;
+    let second = start(&nodes, odd).await;
     second.ready().await;
 
     fs::remove_dir(&blocked).expect("it is empty");
 
     nodes.is_known_to(&second, odd).await;
     until("the status is clear", async || !is_noted().await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bot_that_started_while_the_copies_were_suspended_is_brought_up_to_date() {
-    on_both_ports(suspension_ends).await;
 }

@@ -96,27 +96,6 @@ async fn a_process_sees_no_outage_if_the_nodes_replace_their_connections_while_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lost_event() {
-    let nodes = Nodes::start(1, &[]).await;
-    let (per_node, gateway) = (nodes.addresses[0].per_node, nodes.gateway(0));
-    let mut all = vec![Process::start(per_node, [0, 1]).await];
-    let chat = Chat::start(&nodes);
-
-    for address in [gateway, per_node] {
-        let next = Process::identify(address, [0, 1]).await;
-        until("the log has the advice", async || nodes.log(0).contains("first stop those")).await;
-        chat.goes_on(100).await;
-        assert_eq!(next.count("READY"), 0, "the group has one kind of process at a time");
-        all.last().expect("there is one").close().await;
-        next.until("it gets events", |got| !got.messages.is_empty()).await;
-        all.push(next);
-    }
-
-    repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
-    assert_eq!(nodes.identifies_spent(), 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_takes_over_again_keeps_its_session_and_its_presence() {
     let nodes = Nodes::start(1, &["--repeats=on"]).await;
     let (old, shards) =

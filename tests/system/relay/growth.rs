@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::time::{Instant, interval};
 
 use super::{Chat, repeated, reshard::assert_undisturbed};
+use crate::consumer::cluster::{Subscriber, start_nodes};
 
 fn discord(shards: u32, guilds: u64) -> simulator::Options {
     let recommended_shards = ShardTotal::new(shards).unwrap();
@@ -65,18 +66,16 @@ async fn a_nearly_full_shard_is_split_and_the_bot_notices_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_4011_the_shards_are_replaced_as_soon_as_no_program_on_any_node_sees_them() {
-    let mut nodes = Nodes::start_with(discord(3, 30), 3, &[PATIENT]).await;
+    let (mut nodes, addresses) = start_nodes(discord(3, 30), 3).await;
     let mut dependents = Vec::new();
-    for addresses in &nodes.addresses {
-        let process = Process::identify(addresses.per_node, [0, 1]).await;
-        process.until("READY", |got| got.count("READY") > 0).await;
-        dependents.push(process);
+    for address in addresses {
+        dependents.push(Subscriber::start(address).await);
     }
     close_a_shard(&nodes);
-    is_blocked_by(&nodes, "per-node port").await;
+    is_blocked_by(&nodes, "WebSocket API").await;
 
-    for process in dependents {
-        process.close().await;
+    for consumer in dependents {
+        consumer.close().await;
     }
 
     has_shards(&mut nodes, 6).await;

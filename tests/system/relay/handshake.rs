@@ -33,29 +33,27 @@ async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_w
         assert_eq!(Process::identify_with(nodes.gateway(0), &fields).await.closed().await, code);
         until(advice, async || nodes.log(0).contains(advice)).await;
     }
-    for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
-        assert!(Connection::open(&format!("ws://{address}/?v=10&encoding=etf")).await.is_err());
-    }
-    assert_eq!(nodes.log(0).matches("uninstall erlpack").count(), 2);
+    let address = nodes.gateway(0);
+    assert!(Connection::open(&format!("ws://{address}/?v=10&encoding=etf")).await.is_err());
+    assert_eq!(nodes.log(0).matches("uninstall erlpack").count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_ports_refuse_a_foreign_page_but_not_a_library_with_the_same_origin() {
+async fn the_gateway_refuses_a_foreign_page_but_not_a_library_with_the_same_origin() {
     let nodes = Nodes::start(1, &[]).await;
+    let address = nodes.gateway(0);
 
-    for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
-        for (agent, status) in [("Mozilla/5.0", 403), ("DiscordBot (x, 1)", 101)] {
-            let request = reqwest::Client::new()
-                .get(format!("http://{address}/?v=10&encoding=json"))
-                .header("connection", "Upgrade")
-                .header("upgrade", "websocket")
-                .header("sec-websocket-version", "13")
-                .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
-                .header("origin", "https://site.example")
-                .header("user-agent", agent);
+    for (agent, status) in [("Mozilla/5.0", 403), ("DiscordBot (x, 1)", 101)] {
+        let request = reqwest::Client::new()
+            .get(format!("http://{address}/?v=10&encoding=json"))
+            .header("connection", "Upgrade")
+            .header("upgrade", "websocket")
+            .header("sec-websocket-version", "13")
+            .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
+            .header("origin", "https://site.example")
+            .header("user-agent", agent);
 
-            assert_eq!(request.send().await.expect("an answer").status(), status, "{agent}");
-        }
+        assert_eq!(request.send().await.expect("an answer").status(), status, "{agent}");
     }
 }
 
@@ -88,12 +86,10 @@ async fn ninety_six_bot_shards_are_all_connected_at_once() {
 async fn the_gateway_is_closed_while_the_cluster_keeps_the_older_format() {
     let nodes = Nodes::start(1, &["--format-max=7"]).await;
 
-    let (answer, per_node) =
-        tokio::join!(gateway_bot(&nodes), Process::start(nodes.addresses[0].per_node, [0, 1]));
+    let answer = gateway_bot(&nodes).await;
 
     assert_eq!(answer.status(), 502);
     assert!(answer.text().await.expect("a body").contains("--format-max"));
-    assert_eq!(per_node.got().guilds.len(), nodes.guilds().len());
 }
 
 #[tokio::test(flavor = "multi_thread")]

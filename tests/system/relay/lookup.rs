@@ -97,7 +97,7 @@ async fn the_start_a_query_and_the_doctor_have_the_user_agent_that_discord_needs
 
     let member = reqwest::Client::new().get(url).bearer_auth(TOKEN).send().await.unwrap();
     let mut doctor = tokio::process::Command::from(nodes.command(0));
-    doctor.args(["doctor", "--bot-addr=none", "--gateway-addr=none", "--discord-addr=none"]);
+    doctor.args(["doctor", "--bot-addr=none", "--gateway-addr=none"]);
     doctor.output().await.unwrap();
 
     assert_eq!(member.status(), 404);

@@ -1,5 +1,4 @@
 //! Tests of the cluster's gateway: nodes in their own processes, and a client that records what a bot's process gets.
-//! What also holds for the per-node port is tested with [`on_both_ports`].
 
 pub(crate) mod damage;
 mod deploys;
@@ -20,7 +19,6 @@ mod voice;
 
 use std::{
     collections::BTreeSet,
-    net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -29,24 +27,6 @@ use apolo::{GuildId, simulator::world::EventKind};
 use harness::{discord::happen, nodes::Nodes, process::Process, until};
 use tokio::time::interval;
 use tokio_util::task::AbortOnDropHandle;
-
-/// The port that a bot connects to.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Port {
-    Gateway,
-    PerNode,
-}
-
-impl Port {
-    /// Its address at the first node.
-    fn of(self, nodes: &Nodes) -> SocketAddr {
-        if self == Self::Gateway { nodes.gateway(0) } else { nodes.addresses[0].per_node }
-    }
-}
-
-async fn on_both_ports(scenario: impl AsyncFn(Port)) {
-    tokio::join!(Box::pin(scenario(Port::Gateway)), Box::pin(scenario(Port::PerNode)));
-}
 
 /// Causes a message in one guild after the other, and now and then a new role, until it is stopped.
 pub(crate) struct Chat {

@@ -13,7 +13,7 @@ use harness::{
 };
 use serde_json::json;
 
-use super::{Port, on_both_ports, repeated};
+use super::repeated;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_between() {
@@ -85,12 +85,13 @@ async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_start
     assert_eq!([known, unseen].map(|guild| process.got().guilds[&guild].clone()), [None, None]);
 }
 
-async fn counts_from_zero(port: Port) {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_repeat_and_no_join() {
     let discord =
         simulator::Options { ready_at_zero: true, omit_unavailable: true, ..quiet_discord() };
     let mut nodes = Nodes::start_with(discord, 1, &[]).await;
     let chats = async |nodes: &Nodes| {
-        let process = Process::start(port.of(nodes), [0, 1]).await;
+        let process = Process::start(nodes.gateway(0), [0, 1]).await;
         let row = async || nodes.view(0).await.expect("it answers").shards.remove(0);
         let before = row().await.sequence;
         let message = happen(&nodes.discord, nodes.guilds()[0], EventKind::MessageCreate);
@@ -101,7 +102,7 @@ async fn counts_from_zero(port: Port) {
         };
         until("the message is acknowledged", is_acknowledged).await;
         assert_eq!(process.got().guilds.len(), nodes.guilds().len());
-        assert_eq!(process.got().messages, [message], "nothing comes twice: {port:?}");
+        assert_eq!(process.got().messages, [message], "nothing comes twice");
         process
     };
 
@@ -119,10 +120,5 @@ async fn counts_from_zero(port: Port) {
     let guilds = nodes.discord.guild_ids(ShardId(0), nodes.shards).len();
     process.until("the guilds have returned", |got| got.count("outage") == guilds).await;
     nodes.is_known_to(&process, [0, 1]).await;
-    assert_eq!(process.count("join"), 0, "{port:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_repeat_and_no_join() {
-    on_both_ports(counts_from_zero).await;
+    assert_eq!(process.count("join"), 0);
 }

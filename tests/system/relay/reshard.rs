@@ -117,18 +117,3 @@ async fn no_event_is_lost_if_nodes_are_killed_before_and_after_the_switch() {
     nodes.is_known_to(&process, [0, 1]).await;
     assert_undisturbed(&process);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_process_on_the_per_node_port_identifies_again_and_misses_no_event() {
-    let mut nodes = Nodes::start(1, &[PATIENT]).await;
-    let old = Process::start(nodes.addresses[0].per_node, [0, 1]).await;
-    let (chat, changed) = (Chat::start(&nodes), nodes.change_total(0, 3));
-
-    old.until("op 9", |got| got.count("op 9") == 1).await;
-    old.close().await;
-    let new = Process::start(nodes.addresses[0].per_node, [0, 1]).await;
-
-    nodes.shards = changed.await;
-    assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
-    nodes.is_known_to(&new, [0, 1]).await;
-}

@@ -90,18 +90,16 @@ async fn a_refusal_looks_like_discords_and_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_setting_says_which_ports_need_permits() {
-    for (setting, at_gateway, per_node) in [("auto", 1, 2), ("50", 1, 1), ("off", 2, 2)] {
+async fn the_setting_says_whether_requests_need_permits() {
+    for (setting, arrived) in [("auto", 1), ("50", 1), ("off", 2)] {
         let nodes = Nodes::start(1, &["--rest-limit", setting]).await;
         limit(&nodes, 1);
 
         for _ in 0..2 {
             post(nodes.gateway(0), "channels/1/typing").await;
-            post(nodes.addresses[0].per_node, "channels/2/typing").await;
         }
 
-        let arrived = [1, 2].map(|id| statuses(&nodes, &format!("channels/{id}/typing")).len());
-        assert_eq!(arrived, [at_gateway, per_node], "{setting}");
+        assert_eq!(statuses(&nodes, "channels/1/typing").len(), arrived, "{setting}");
     }
 }
 

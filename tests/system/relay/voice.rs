@@ -4,8 +4,6 @@ use apolo::{GuildId, simulator::world::EventKind};
 use harness::{nodes::Nodes, process::Process, until};
 use serde_json::json;
 
-use super::{Port, on_both_ports};
-
 const CHANNEL: &str = "5";
 
 fn set_channel(process: &Process, guild: GuildId, channel: Option<&str>) {
@@ -31,19 +29,16 @@ pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_begins_while_hundreds_of_requests_for_members_wait() {
-    on_both_ports(async |port| {
-        let discord = harness::discord::small_bot(1, 0.0);
-        let nodes = Nodes::start_with(discord, 1, &[harness::nodes::PATIENT]).await;
-        let (process, guild) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes)[0]);
-        let ask = json!({ "guild_id": guild.to_string(), "user_ids": "7", "presences": true });
-        (0..500).for_each(|_| process.say(&json!({ "op": 8, "d": ask })));
-        process.until("the first answers", |got| got.count("GUILD_MEMBERS_CHUNK") >= 90).await;
+    let discord = harness::discord::small_bot(1, 0.0);
+    let nodes = Nodes::start_with(discord, 1, &[harness::nodes::PATIENT]).await;
+    let (process, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    let ask = json!({ "guild_id": guild.to_string(), "user_ids": "7", "presences": true });
+    (0..500).for_each(|_| process.say(&json!({ "op": 8, "d": ask })));
+    process.until("the first answers", |got| got.count("GUILD_MEMBERS_CHUNK") >= 90).await;
 
-        join(&process, &[guild]).await;
+    join(&process, &[guild]).await;
 
-        assert!(process.count("GUILD_MEMBERS_CHUNK") <= 100, "within the same minute");
-    })
-    .await;
+    assert!(process.count("GUILD_MEMBERS_CHUNK") <= 100, "within the same minute");
 }
 
 /// One guild of each shard.
@@ -76,22 +71,19 @@ async fn calls_survive_a_drain_and_the_loss_of_the_entry_node_and_end_with_their
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_joins_a_channel_is_told_where_to_connect_and_the_bot_leaves_when_it_ends() {
-    on_both_ports(async |port| {
-        let nodes = Nodes::start(1, &[]).await;
+    let nodes = Nodes::start(1, &[]).await;
 
-        for is_killed in [true, false] {
-            let process = Process::start(port.of(&nodes), [0, 1]).await;
-            join(&process, &guilds(&nodes)[..1]).await;
-            assert!(process.got().voice_channels.contains(&CHANNEL.into()), "{port:?}");
-            assert_eq!(nodes.calls(), 1, "{port:?}");
-            if !is_killed {
-                process.close().await;
-            }
+    for is_killed in [true, false] {
+        let process = Process::start(nodes.gateway(0), [0, 1]).await;
+        join(&process, &guilds(&nodes)[..1]).await;
+        assert!(process.got().voice_channels.contains(&CHANNEL.into()));
+        assert_eq!(nodes.calls(), 1);
+        if !is_killed {
+            process.close().await;
         }
+    }
 
-        until("the bot leaves", async || nodes.calls() == 0).await;
-    })
-    .await;
+    until("the bot leaves", async || nodes.calls() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,52 +105,39 @@ async fn a_process_that_joins_before_it_hears_of_a_killed_ones_join_gets_its_voi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_is_resumed_keeps_its_voice_channels() {
-    on_both_ports(async |port| {
-        let nodes = Nodes::start(1, &[]).await;
-        let (process, guild) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes)[0]);
-        join(&process, &[guild]).await;
+    let nodes = Nodes::start(1, &[]).await;
+    let (process, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    join(&process, &[guild]).await;
 
-        let process = process.resume(port.of(&nodes)).await;
+    let process = process.resume(nodes.gateway(0)).await;
 
-        settle(&process, guild).await;
-        let order = process.got().order.clone();
-        assert_eq!(order[order.len() - 2..], ["RESUMED", "GUILD_MEMBERS_CHUNK"], "{port:?}");
-        assert_eq!(process.got().voice_channels, [CHANNEL], "{port:?}");
-        assert_eq!(nodes.calls(), 1, "{port:?}");
-        process.close().await;
-        until("the bot leaves", async || nodes.calls() == 0).await;
-    })
-    .await;
+    settle(&process, guild).await;
+    let order = process.got().order.clone();
+    assert_eq!(order[order.len() - 2..], ["RESUMED", "GUILD_MEMBERS_CHUNK"]);
+    assert_eq!(process.got().voice_channels, [CHANNEL]);
+    assert_eq!(nodes.calls(), 1);
+    process.close().await;
+    until("the bot leaves", async || nodes.calls() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_process_takes_over_the_calls_of_one_that_still_runs() {
-    on_both_ports(async |port| {
-        let nodes = Nodes::start(1, &[]).await;
-        let (old, guilds) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes));
-        join(&old, &guilds).await;
+    let nodes = Nodes::start(1, &[]).await;
+    let (old, guilds) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes));
+    join(&old, &guilds).await;
 
-        let new = Process::identify(port.of(&nodes), [0, 1]).await;
-        new.until("READY", |got| got.count("READY") == 1).await;
-        if port == Port::PerNode {
-            new.ready().await;
-            assert_eq!(old.got().closed, None);
-        }
-        join(&new, &guilds[..3]).await;
+    let new = Process::identify(nodes.gateway(0), [0, 1]).await;
+    new.until("READY", |got| got.count("READY") == 1).await;
+    join(&new, &guilds[..3]).await;
 
-        // On the per-node port, the other calls last as long as the old process.
-        let calls = if port == Port::Gateway { 3 } else { guilds.len() };
-        until("the calls are taken over", async || nodes.calls() == calls).await;
-        // Libraries end their call when they are told that the bot has left the channel.
-        assert_eq!(new.got().voice_channels, [CHANNEL; 3], "only its own joins: {port:?}");
+    until("the calls are taken over", async || nodes.calls() == 3).await;
+    // Libraries end their call when they are told that the bot has left the channel.
+    assert_eq!(new.got().voice_channels, [CHANNEL; 3], "only its own joins");
 
-        set_channel(&old, guilds[0], None);
-        old.close().await;
-        until("the other calls end", async || nodes.calls() <= 3).await;
-        settle(&new, guilds[0]).await;
-        assert_eq!(nodes.calls(), 3, "{port:?}");
-    })
-    .await;
+    set_channel(&old, guilds[0], None);
+    old.close().await;
+    settle(&new, guilds[0]).await;
+    assert_eq!(nodes.calls(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

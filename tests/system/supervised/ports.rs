@@ -33,7 +33,7 @@ async fn isolated(script: &str) -> Option<(BotFolder, ShellLine)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn default_ports_give_way_to_the_bot() {
-    let script = format!("NODE_PORT=7430 {RUN} node bot.cjs 3000 3001 3002");
+    let script = format!("NODE_PORT=7430 {RUN} node bot.cjs 3000 3001");
 
     let Some((bot, _line)) = isolated(&script).await else { return };
 

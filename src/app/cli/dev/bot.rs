@@ -10,8 +10,7 @@ use apolo_base::model::{GuildId, Sequence};
 use apolo_discord::gateway::EventTypeFlags;
 use apolo_ports::consumer::Consumers;
 use apolo_shards::bot::{
-    Bot as _, Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice,
-    PendingOutcome,
+    Bot as _, Context, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
 
 /// Passes each event to the recorder and to the consumers. The event is handled when both have handled it.
@@ -55,14 +54,6 @@ impl DynBot for DevBot {
 
     fn introductions(&self) -> Option<watch::Receiver<u64>> {
         self.consumers.introductions()
-    }
-
-    fn asks_for_points(&self) -> Option<watch::Receiver<u64>> {
-        self.consumers.asks_for_points()
-    }
-
-    fn take_point(&self, point: DeliveryPoint) {
-        self.consumers.take_point(point);
     }
 
     fn introduce(

@@ -17,8 +17,7 @@ pub(super) fn is_given(config: &Config) -> bool {
 
 /// The address for the gateway, unless the settings turn it off.
 pub(super) fn wanted(config: &Config) -> Option<SocketAddr> {
-    let is_on = config.guild_state && (is_given(config) || config.discord_addr.is_some());
-    if is_on { config.gateway_addr } else { None }
+    if config.guild_state { config.gateway_addr } else { None }
 }
 
 /// Prints the gateway's address, and the lines to put into a bot that `apolo dev` does not start itself.

@@ -199,7 +199,6 @@ const REFUSED_OF_SEVERAL: &[(&str, &str)] = &[
     ("http-addr", "With --nodes, each node gets a free address, which is printed."),
     ("quic-addr", "With --nodes, each node gets a free address, which is printed."),
     ("bot-addr", "With --nodes, each node gets a free address, which is printed."),
-    ("discord-addr", "With --nodes, no node has this port."),
 ];
 
 /// Refuses flags that would have no effect.
@@ -261,7 +260,7 @@ async fn run_single(
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
     })?;
-    let ports = ["http-addr", "bot-addr", "discord-addr"].map(|key| arguments.flags.has(key));
+    let ports = ["http-addr", "bot-addr"].map(|key| arguments.flags.has(key));
     let mut config = single_config(arguments, &simulator, &temporary)?;
     config.total_shards = Some(total);
     let log = logs(&config, screen.is_some(), &temporary)?;
@@ -270,10 +269,6 @@ async fn run_single(
     let listener = listen(Port::Http, config.http_addr, ports[0]).await?;
     let bot_listener = match config.bot_addr {
         Some(address) => Some(listen(Port::Bot, address, ports[1]).await?),
-        None => None,
-    };
-    let discord_listener = match config.discord_addr {
-        Some(address) => Some(listen(Port::Discord, address, ports[2]).await?),
         None => None,
     };
     find_gateway_port(&mut config).await?;
@@ -285,7 +280,6 @@ async fn run_single(
     let options = Options {
         consumers: Some(consumers),
         bot_listener,
-        discord_listener,
         metrics: Some(metrics),
         listener: Some(listener),
         // A kept directory may have other intents, and this simulator knows none of its sessions.
@@ -327,9 +321,6 @@ fn bots_ports(run: &DevRun, flags: &NodeFlags) -> Vec<SocketAddr> {
     ports.extend(run.node.bot_addr());
     if flags.has("http-addr") {
         ports.push(run.node.http_addr());
-    }
-    if flags.has("discord-addr") {
-        ports.extend(run.node.discord_addr());
     }
     ports
 }
@@ -467,12 +458,6 @@ fn introduce(
     }
     if let Some(address) = run.node.bot_addr() {
         say(format_args!("bots       ws://{}{PATH} ({})", reached(address), bot_token(config)))?;
-    }
-    if let Some(address) = run.node.discord_addr() {
-        let address = reached(address);
-        say(format_args!(
-            "discord    http://{address}/api (the per-node port, with the guilds of one node)"
-        ))?;
     }
     say(format_args!("data       {}", config.data_dir.display()))?;
     if !arguments.command.is_empty() {

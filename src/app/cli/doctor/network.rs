@@ -24,15 +24,11 @@ pub(super) async fn ports(config: &Config) -> Vec<Finding> {
     if let Some(address) = config.bot_addr {
         findings.push(tcp("bot port", Port::Bot, address).await);
     }
-    let for_bots = [
-        ("gateway port", Port::Gateway, "gateway-addr", node::gateway_address(config)),
-        ("discord port", Port::Discord, "discord-addr", config.discord_addr),
-    ];
-    for (check, port, key, address) in for_bots {
-        let Some(address) = address else { continue };
-        let mut finding = tcp(check, port, address).await;
+    if let Some(address) = node::gateway_address(config) {
+        let mut finding = tcp("gateway port", Port::Gateway, address).await;
         // A node starts without a port that was not asked for, if it is taken.
-        if finding.verdict == CheckVerdict::Failure && config.origin(key) == Origin::Default {
+        let is_default = config.origin("gateway-addr") == Origin::Default;
+        if finding.verdict == CheckVerdict::Failure && is_default {
             finding.verdict = CheckVerdict::Warning;
         }
         findings.push(finding);

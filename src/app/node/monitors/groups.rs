@@ -21,7 +21,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// balancing give shards to a node that lacks a group.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// The consumer groups of this node. `None` if it has no port for consumers.
+/// The consumer groups of this node. `None` if it has no port for bots.
 #[derive(Clone, Debug)]
 pub(in crate::app::node) struct OwnGroups(pub(in crate::app::node) Option<Consumers>);
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{FutureExt as _, join, join3, join4};
+use futures_util::future::{FutureExt as _, join, join4};
 use tokio::{
     runtime,
     sync::{Notify, watch},
@@ -137,14 +137,12 @@ impl Parts {
         let (control, handles) = LeaderLoop::new(&voter, options);
         let (heard_groups, heard_reach) = (control.groups(), control.reach());
         let control = self.threads.spawn(control.run(stop.rest.clone()));
-        // 2. Wait until shards can connect to Discord. The node applies entries meanwhile, even if its start then fails.
-        let (guilds, guild_file) = self.remember_guilds(&member, &stop.rest);
+        // 2. Wait until shards can connect to Discord.
         let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
         {
             Ok(settled) => settled,
             Err(error) => {
-                let tasks = [control, guild_file];
-                return Err(Box::pin(self.give_up(member, raft, tasks, stop, error)).await);
+                return Err(Box::pin(self.give_up(member, raft, control, stop, error)).await);
             }
         };
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
@@ -166,11 +164,11 @@ impl Parts {
         let view = self.view(&member, &discord, &services, admin.clone(), &links);
         self.show(view, &member, &stop.rest);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
-        self.let_bots_in(&member, bot_token, &services, links, guilds);
+        self.let_bots_in(&member, bot_token, &services, links);
         // 5. Start the node's tasks.
         let group_reports =
             groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let tasks = join3(committing, group_reports, guild_file).map(drop);
+        let tasks = join(committing, group_reports).map(drop);
         let upkeep = self.start_background_tasks(&member, tasks, &stop.rest);
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
@@ -266,7 +264,7 @@ impl Parts {
         self,
         member: ClusterMember,
         raft: RaftHandle,
-        tasks: [JoinHandle<()>; 2],
+        control: JoinHandle<()>,
         stop: Stops,
         error: NodeError,
     ) -> NodeError {
@@ -280,9 +278,7 @@ impl Parts {
             }
         }
         stop.rest.cancel();
-        for task in tasks {
-            let _ = task.await;
-        }
+        let _ = control.await;
         self.http.stop().await;
         // These hold the store open, which has to be closed now.
         drop((raft, self.startup_status));
@@ -407,7 +403,7 @@ impl Parts {
     }
 
     fn own_groups(&self) -> OwnGroups {
-        let has_port = self.endpoints.bot_port.is_some() || self.endpoints.per_node.is_some();
+        let has_port = self.endpoints.bot_port.is_some() || self.endpoints.gateway.is_some();
         OwnGroups(if has_port { self.consumers.clone() } else { None })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{sync::watch, task::JoinHandle, time::sleep};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -10,15 +10,14 @@ use super::{
     member::ClusterMember,
     presence,
 };
-use crate::app::node::{consumers::BotPort, history::FILES_WITHIN, intents::LearnedIntents};
+use crate::app::node::{consumers::BotPort, intents::LearnedIntents};
 use apolo_base::config::host_name;
-use apolo_base::log::warn;
 use apolo_base::model::Token;
 use apolo_base::vital::vital;
 use apolo_consensus::state::State;
 use apolo_ports::api;
-use apolo_ports::consumer::{ConsumerHub, GROUP_DEFAULT, Group};
-use apolo_ports::proxy::{self, GuildMemory};
+use apolo_ports::consumer::ConsumerHub;
+use apolo_ports::proxy;
 use apolo_ports::relay::{Relay, RelayOptions};
 use apolo_shards::backlog::Backlogs;
 
@@ -35,35 +34,6 @@ impl BotLinks {
 }
 
 impl Parts {
-    /// Follows the bot's guilds for the per-node port. The task keeps their file until `stop`.
-    pub(super) fn remember_guilds(
-        &self,
-        member: &ClusterMember,
-        stop: &CancellationToken,
-    ) -> (Arc<GuildMemory>, JoinHandle<()>) {
-        let (states, restored) = (member.raft.states(), member.raft.restored_state());
-        let guilds = Arc::new(GuildMemory::load(states, restored, &self.config.data_dir));
-        let (kept, stop) = (Arc::clone(&guilds), stop.clone());
-        let has_port = self.endpoints.per_node.is_some();
-        let keeping = async move {
-            // A disk that hangs must not hold up the node's stop.
-            let late = async {
-                stop.cancelled().await;
-                sleep(FILES_WITHIN).await;
-                warn!(
-                    "the disk is too slow to note the bot's guilds; if discord.js runs on the per-node port, restart it with this node, or it may report false leaves"
-                );
-            };
-            if has_port {
-                tokio::select! {
-                    () = kept.keep_file(&stop) => {}
-                    () = late => {}
-                }
-            }
-        };
-        (guilds, tokio::spawn(vital("the task that saves the former guilds", keeping)))
-    }
-
     /// Starts the links, which run until `stop`.
     pub(super) fn start_bot_links(
         &self,
@@ -85,14 +55,11 @@ impl Parts {
         token: Option<Token>,
         services: &Services,
         BotLinks { relay, intents }: BotLinks,
-        guilds: Arc<GuildMemory>,
     ) {
-        let states = || member.raft.states();
         if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
-            port.open(&self.config, self.hub(port, token, services, states()));
+            port.open(&self.config, self.hub(port, token, services, member.raft.states()));
         }
-        let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
-        let presence = self.config.presence.as_ref().and_then(presence::json);
+        let Some(relay) = relay else { return };
         let gateway = proxy::GatewayPort {
             relay,
             lookup: services.queries.lookup.clone(),
@@ -107,22 +74,11 @@ impl Parts {
             loading_at: Default::default(),
             runs_bot: self.config.runs_bot,
             has_spares: self.config.spares,
-            presence: presence.clone(),
+            presence: self.config.presence.as_ref().and_then(presence::json),
             machine: host_name(),
             verdicts: intents.map(|it| it.verdicts),
         };
-        let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
-        let states = (states(), member.raft.restored_state());
-        let per_node = proxy::Hub::new(
-            group,
-            services.registry.clone(),
-            states,
-            member.me,
-            self.token.clone(),
-            self.endpoints.rest.interactions.clock().clone(),
-            guilds,
-        );
-        self.endpoints.open(gateway, per_node.with_presence(presence));
+        self.endpoints.open(gateway);
     }
 
     /// Starts the relay, if the node passes its events on to other processes. It runs until `stop`. A node needs it

@@ -23,12 +23,11 @@ pub(super) fn start(
     stop: &CancellationToken,
 ) -> ReshardAdmin {
     let (copies, space) = (Guilds::folder_in(&parts.config.data_dir), member.space.clone());
-    let processes = parts.endpoints.per_node.as_ref().map(|it| it.server.processes());
     let facts = Arc::new(move || NodeFacts {
         free_bytes: space.borrow().map(|it| it.free_bytes),
         copy_bytes: bytes_in(&copies),
         renews_sessions,
-        processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
+        ..NodeFacts::default()
     });
     let (raft, transport) = (member.raft.clone(), member.transport.clone());
     let resharder =
@@ -45,14 +44,10 @@ pub(super) fn start(
 /// Only the cluster's gateway hides the real shards from a program.
 fn objection(parts: &Parts) -> impl Fn() -> Option<&'static str> + Send + Sync + use<> {
     let (is_on, is_fixed) = (parts.config.auto_reshard, parts.config.total_shards.is_some());
-    let processes = parts.endpoints.per_node.as_ref().map(|it| it.server.processes());
     let consumers = parts.consumers.clone();
     move || match &consumers {
         _ if !is_on => Some("was started with --auto-reshard off"),
         None => Some("runs a bot in Rust, which sees the shards' numbers"),
-        _ if processes.as_ref().is_some_and(|read| !read().is_empty()) => {
-            Some("has a process on the per-node port, which would lose its session")
-        }
         Some(consumers) if consumers.groups().iter().any(|it| it.consumers > 0) => {
             Some("has a program on the WebSocket API, which sees the shards' numbers")
         }

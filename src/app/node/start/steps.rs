@@ -102,17 +102,16 @@ struct Ports {
 impl Ports {
     /// Takes the listeners out of `options`, and opens the others.
     async fn open(options: &mut Options) -> Result<Self, NodeError> {
-        let Options { config, consumers, listener, discord_listener, bot_listener, .. } = options;
+        let Options { config, consumers, listener, rest_listener, bot_listener, .. } = options;
         let listener =
             default_ports::open(http::Port::Http, config.http_addr, listener.take(), config)
                 .await?;
         let http_addr = listener.address().now();
         let endpoints = match consumers {
             Some(consumers) => {
-                let bound = [discord_listener.take(), bot_listener.take()];
-                Endpoints::listen(consumers.clone(), bound, config).await?
+                Endpoints::listen(consumers.clone(), bot_listener.take(), config).await?
             }
-            None => Endpoints::for_rest(discord_listener.take(), config)?,
+            None => Endpoints::for_rest(rest_listener.take(), config)?,
         };
         default_ports::choose_quic_port(config, endpoints.gateway.as_ref().map(|it| it.address));
         Ok(Self { listener, http_addr, endpoints })

@@ -182,11 +182,6 @@ impl Node {
                 port.server.stop().await;
             }
         };
-        let bots_goodbyes = async {
-            if let Some(endpoint) = self.endpoints.per_node {
-                endpoint.server.stop().await;
-            }
-        };
         let releases = async {
             if let Some(endpoint) = self.endpoints.gateway {
                 endpoint.server.stop().await;
@@ -195,7 +190,6 @@ impl Node {
         let _ = tokio::join!(
             timeout(MESSAGES_WITHIN, self.services.ipc.answered()),
             timeout(MESSAGES_WITHIN, goodbyes),
-            timeout(MESSAGES_WITHIN, bots_goodbyes),
             timeout(RELEASES_WITHIN, releases),
             timeout(RELEASES_WITHIN, requests),
         );

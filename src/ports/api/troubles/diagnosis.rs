@@ -239,7 +239,7 @@ impl Diagnosis<'_> {
             Self::Bypassed { nodes } => {
                 let text = format!(
                     "the events of {} don't reach the gateway: stop the processes that are connected there to \
-                     --discord-addr, or to --bot-addr in the group bot",
+                     --bot-addr in the group bot",
                     nodes.join(", ")
                 );
                 (Kind::Bypassed, Degraded, text)

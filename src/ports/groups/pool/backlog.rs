@@ -25,21 +25,13 @@ pub(super) struct Backlog {
     lanes: BTreeMap<Lane, BTreeSet<u64>>,
     unsent_bytes: usize,
     sent_bytes: usize,
-    /// Whether the consumer reads its events in order. Then no event has to wait for another.
-    pub(super) is_in_order: bool,
 }
 
 impl Backlog {
-    /// The backlog of a consumer that reads its events in order.
-    pub(super) fn in_order() -> Self {
-        Self { is_in_order: true, ..Self::default() }
-    }
-
     pub(super) fn push(&mut self, handed: Handed) {
         let number = handed.offer.number;
         self.unsent_bytes += cost(&handed);
-        let lane = if self.is_in_order { None } else { handed.lane };
-        match lane.map(|lane| self.lanes.entry(lane)) {
+        match handed.lane.map(|lane| self.lanes.entry(lane)) {
             Some(Entry::Occupied(mut behind)) => drop(behind.get_mut().insert(number)),
             Some(Entry::Vacant(free)) => {
                 free.insert(BTreeSet::new());

@@ -6,7 +6,6 @@
 
 mod backlog;
 mod ceded;
-mod in_order;
 mod missed;
 mod standing;
 
@@ -59,8 +58,6 @@ pub(crate) struct Pool {
     offers: u64,
     /// Since when a required group has had no consumer.
     absent: BTreeMap<Group, Instant>,
-    /// Consumers that read in order, have lost their connection, and may come back.
-    away: BTreeSet<ConsumerId>,
     /// The missed events that have not been logged yet.
     unlogged: Option<(Group, u64)>,
     logged: Option<Instant>,
@@ -115,9 +112,8 @@ pub(crate) enum NotJoined {
     TooMany,
     /// The group's other consumers want other events.
     OtherEvents,
-    /// The group belongs to the other protocol: either to consumers of the WebSocket API, to a bot on
-    /// `--discord-addr`, or to the cluster's gateway.
-    OtherProtocol,
+    /// The cluster's gateway has the group.
+    Ceded,
 }
 
 /// The consumers that were sent a withdrawn event.
@@ -192,11 +188,10 @@ impl Pool {
         now: Instant,
     ) -> Result<MovedShards, NotJoined> {
         if self.ask_back(&group) {
-            return Err(NotJoined::OtherProtocol);
+            return Err(NotJoined::Ceded);
         }
         let alone = BTreeSet::from([id]);
         match self.groups.get(&group) {
-            Some(members) if !members.shares.is_empty() => return Err(NotJoined::OtherProtocol),
             Some(members) if members.wanted != wanted && !members.consumers.is_subset(&alone) => {
                 return Err(NotJoined::OtherEvents);
             }
@@ -251,7 +246,6 @@ impl Pool {
     /// Removes a consumer. Its events go to other consumers of the group, or wait.
     pub(crate) fn leave(&mut self, id: ConsumerId, now: Instant) {
         let Some(gone) = self.consumers.remove(&id) else { return };
-        self.away.remove(&id);
         let group = gone.group;
         self.forget(id, &group, now);
         for handed in gone.backlog.into_all() {
@@ -399,9 +393,8 @@ impl Pool {
     fn forget(&mut self, id: ConsumerId, group: &Group, now: Instant) {
         let Some(members) = self.groups.get_mut(group) else { return };
         members.shards.retain(|_, held| held.holder != id);
-        members.shares.remove(&id);
         let was_there = members.consumers.remove(&id);
-        if was_there && !members.is_whole() && self.required.contains(group) {
+        if was_there && members.consumers.is_empty() && self.required.contains(group) {
             self.absent.entry(group.clone()).or_insert(now);
         }
     }
@@ -429,9 +422,6 @@ impl Pool {
         else {
             return self.wait(group, handed);
         };
-        if consumer.backlog.is_in_order {
-            handed.offer.pass(group);
-        }
         consumer.backlog.push(Handed { turn, ..handed });
         let dropped = consumer.backlog.shrink(share);
         consumer.wake.notify_one();

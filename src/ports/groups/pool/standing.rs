@@ -33,7 +33,7 @@ impl Pool {
         }
         for (group, members) in &self.groups {
             let standing = all.entry(group.clone()).or_default();
-            standing.consumers = members.consumers.difference(&self.away).count();
+            standing.consumers = members.consumers.len();
             standing.waiting = members.waiting.len();
             standing.missed = members.missed;
         }

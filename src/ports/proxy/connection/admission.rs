@@ -2,7 +2,7 @@
 
 use super::bot_payload::Identify;
 use apolo_base::config::Intents;
-use apolo_base::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
+use apolo_base::model::{BOT_SHARDS_MAX, BotShard, Token};
 
 /// The advice for a bot with a wrong token.
 pub(in crate::proxy) const OTHER_TOKEN: &str =
@@ -50,20 +50,7 @@ impl IntentVerdict {
     }
 }
 
-/// Compares an IDENTIFY with the node's own token and intents, and returns the process's share of the bot's `total`
-/// shards. With fewer intents than the node has, the bot still gets all events.
-pub(in crate::proxy) fn check(
-    identify: &Identify,
-    token: &Token,
-    intents: u64,
-    total: ShardTotal,
-) -> Result<ShardShare, Refusal> {
-    check_token(&identify.token, token)?;
-    let share = share(identify.shard, total)?;
-    check_intents(identify, intents).map(|()| share)
-}
-
-/// Checks an IDENTIFY on the cluster's gateway, apart from its token, and returns the bot shard that it asks for.
+/// Checks an IDENTIFY, apart from its token, and returns the bot shard that it asks for.
 pub(in crate::proxy) fn check_bot_shard(
     identify: &Identify,
     intents: u64,
@@ -92,27 +79,6 @@ fn check_intents(identify: &Identify, intents: u64) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The shards for a process whose library calls itself shard `index` of `processes`.
-fn share(shard: Option<[u64; 2]>, total: ShardTotal) -> Result<ShardShare, Refusal> {
-    let Some([index, processes]) = shard else { return Ok(ShardShare::ALL) };
-    let share = || {
-        let processes = ShardTotal::new(processes.try_into().ok()?).ok()?;
-        ShardShare::new(index.try_into().ok()?, processes, total)
-    };
-    share().ok_or_else(|| {
-        let fits = |processes: &u32| total.get().is_multiple_of(*processes);
-        let fitting: Vec<_> = (1..=total.get()).filter(fits).map(|it| it.to_string()).collect();
-        Refusal {
-            code: 4010,
-            reason: "this number of shards does not fit: see apolo's log",
-            advice: format!(
-                "the bot asked for shard {index} of {processes}, but apolo runs its {total} shards: remove the number of shards from the bot, or, to run several processes beside each node, use one of {}",
-                fitting.join(", ")
-            ),
-        }
-    })
-}
-
 /// Compares the token of an IDENTIFY or a RESUME with the node's.
 pub(in crate::proxy) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
     if token.admits(shown.strip_prefix("Bot ").unwrap_or(shown)) {
@@ -133,33 +99,30 @@ mod tests {
 
     const GRANTED: u64 = 0b11;
 
-    fn checked(changed: &Value) -> Result<ShardShare, Refusal> {
+    fn checked(changed: &Value) -> Result<BotShard, Refusal> {
         let mut identify = json!({ "token": "t0ken", "intents": 1, "shard": [0, 1] });
         for (key, value) in changed.as_object().unwrap() {
             identify[key] = value.clone();
         }
-        let identify = serde_json::from_value(identify).unwrap();
-        let total = ShardTotal::new(12).unwrap();
-        check(&identify, &Token::parse("t0ken").unwrap(), GRANTED, total)
+        let identify: Identify = serde_json::from_value(identify).unwrap();
+        check_token(&identify.token, &Token::parse("t0ken").unwrap())?;
+        check_bot_shard(&identify, GRANTED)
+    }
+
+    fn only_shard() -> BotShard {
+        BotShard::new(0, 1).unwrap()
     }
 
     #[test]
     fn a_bot_with_the_nodes_token_and_some_of_its_intents_is_let_in() {
-        assert_eq!(checked(&json!({})), Ok(ShardShare::ALL));
+        assert_eq!(checked(&json!({})), Ok(only_shard()));
         let other = json!({ "token": "Bot t0ken", "shard": null, "intents": 3 });
-        assert_eq!(checked(&other), Ok(ShardShare::ALL));
+        assert_eq!(checked(&other), Ok(only_shard()));
     }
 
     #[test]
     fn an_unknown_bit_among_the_intents_refuses_no_bot() {
-        assert_eq!(checked(&json!({ "intents": 1 << 17 | 1 })), Ok(ShardShare::ALL));
-    }
-
-    #[test]
-    fn one_of_several_processes_gets_its_share_of_the_shards() {
-        let share = checked(&json!({ "shard": [1, 4] })).unwrap();
-
-        assert_eq!(share.get(), (1, 4));
+        assert_eq!(checked(&json!({ "intents": 1 << 17 | 1 })), Ok(only_shard()));
     }
 
     #[test]
@@ -167,9 +130,8 @@ mod tests {
         let cases = [
             (json!({ "token": "another" }), 4004, "DISCORD_TOKEN"),
             (json!({ "token": "" }), 4004, "DISCORD_TOKEN"),
-            (json!({ "shard": [0, 5] }), 4010, "use one of 1, 2, 3, 4, 6, 12"),
-            (json!({ "shard": [4, 4] }), 4010, "remove the number of shards"),
-            (json!({ "shard": [0, 0] }), 4010, "remove the number of shards"),
+            (json!({ "shard": [4, 4] }), 4010, "shards are counted from 0"),
+            (json!({ "shard": [0, 0] }), 4010, "shards are counted from 0"),
             (json!({ "intents": 1 << 15 | 1 << 9 | 1 }), 4014, "GUILD_MESSAGES,MESSAGE_CONTENT"),
         ];
         for (changed, code, advice) in cases {

@@ -1,4 +1,4 @@
-//! The frames of the WebSocket between a bot and this node, on both ports, and their constant payloads.
+//! The frames of the WebSocket between a bot and this node, and their constant payloads.
 
 use std::{future::pending, time::Duration};
 
@@ -120,7 +120,7 @@ pub(in crate::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, Bot
 /// heartbeat only afterwards. With an answer that comes sooner, it warns that it "can't keep up".
 pub(in crate::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
 
-/// For the cluster's gateway. With a short interval, libraries soon notice a node that has lost its power.
+/// HELLO. With a short interval, libraries soon notice a node that has lost its power.
 /// The scripts read the further fields, which must come last.
 pub(in crate::proxy) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> String {
     let ready = if awaits_ready { r#","awaits_ready":true"# } else { "" };
@@ -130,11 +130,6 @@ pub(in crate::proxy) fn gateway_hello(awaits_ready: bool, dispatched: Option<&st
         r#"{{"t":null,"s":null,"op":10,"d":{{"heartbeat_interval":10000,"_trace":["apolo"]{ready}{file}}}}}"#
     )
 }
-
-/// For the per-node port. The interval is the same as Discord's. With a shorter one, libraries would close the connection while the answer to
-/// a heartbeat waits behind their guilds.
-pub(in crate::proxy) const HELLO: &str =
-    r#"{"t":null,"s":null,"op":10,"d":{"heartbeat_interval":41250,"_trace":["apolo"]}}"#;
 
 pub(in crate::proxy) const HEARTBEAT_ACK: &str = r#"{"t":null,"s":null,"op":11,"d":null}"#;
 

@@ -1,8 +1,7 @@
-//! Knows how to add guilds to a running bot in each library, so that the library does not report them as newly joined.
+//! Knows how each library keeps its guilds, so that a running bot can be brought up to date without false joins or leaves.
 //!
-//! Discord sends all guilds after READY, and later guilds are joins. Here, however, a shard can move to a node whose
-//! bot has been running for days. No sequence of events works for all libraries, so this module uses the library's name
-//! in IDENTIFY. An unknown library has to identify again, which Discord requires of all libraries now and then.
+//! No sequence of events works for all libraries, so this module uses the library's name in IDENTIFY. An unknown library
+//! has to identify again, which Discord requires of all libraries now and then.
 
 use super::ready::{Availability, availability};
 use apolo_base::model::GuildId;
@@ -22,15 +21,6 @@ pub(in crate::proxy) enum Library {
     Unknown,
 }
 
-/// What is sent before a GUILD_CREATE.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::proxy) enum Prelude {
-    /// A GUILD_DELETE with `unavailable`. The GUILD_CREATE then looks like the end of an outage.
-    Outage,
-    /// Another READY that names the guild, for discord.js. It ignores outages of guilds that it does not have.
-    Ready,
-}
-
 impl Library {
     /// The library with this name, which IDENTIFY has in `browser`.
     pub(in crate::proxy) fn of(browser: &str) -> Self {
@@ -40,16 +30,6 @@ impl Library {
             "discord.py" | "disnake" => Self::Python,
             "Eris" | "Oceanic" | "hikari" => Self::Others,
             _ => Self::Unknown,
-        }
-    }
-
-    /// What must be sent before a guild that the bot does not have, or that it has in its cache and must replace.
-    /// `None` if only a new READY helps.
-    pub(in crate::proxy) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
-        match (self, is_cached) {
-            (Self::DiscordJs, false) => Some(Prelude::Ready),
-            (Self::DiscordJs | Self::Others, _) | (Self::Python, false) => Some(Prelude::Outage),
-            (Self::Python, true) | (Self::Unknown, _) => None,
         }
     }
 
@@ -63,18 +43,6 @@ impl Library {
     /// disnake would request them, 110 guilds a minute, and not be ready before.
     pub(in crate::proxy) fn gets_members(self, intents: u64) -> bool {
         self == Self::Python && intents & MEMBERS != 0
-    }
-
-    /// Whether a process may still have guilds of an earlier session, which it keeps if READY does not name them. When
-    /// a node was down, most libraries identify again instead of resuming, so an old process looks like a new one.
-    pub(in crate::proxy) fn keeps_guilds(self) -> bool {
-        self != Self::Python
-    }
-
-    /// Whether the library may report a leave for each guild in its cache that READY does not name. discord.js does so
-    /// from 14.29 on, and its IDENTIFY does not show the version. Many bots then delete that guild's data.
-    pub(in crate::proxy) fn leaves_unnamed_guilds(self) -> bool {
-        self == Self::DiscordJs
     }
 
     /// The data of a GUILD_UPDATE that must follow an event, to correct the cache of discord.js 14.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-use apolo_base::model::{GuildId, ShardShare};
+use apolo_base::model::{BotShard, GuildId};
 use apolo_consensus::state::claims::BotProcess;
 pub(in crate::proxy) use apolo_discord::guilds::{Availability, availability};
 
@@ -20,16 +20,14 @@ pub(in crate::proxy) struct Ready {
     pub(crate) session: String,
     /// The URL at which the bot can resume the session.
     pub(crate) url: String,
-    /// The process's share of the shards, which its library sees as a single shard.
-    pub(crate) share: ShardShare,
+    pub(crate) bot_shard: BotShard,
 }
 
 impl Ready {
-    /// For a process on the cluster's gateway, which it has reached at `url`.
+    /// For a process that has reached the gateway at `url`.
     pub(in crate::proxy) fn of(process: &BotProcess, url: &str, discords: String) -> Self {
-        let (index, total) = (process.bot_shard.index, process.bot_shard.total);
-        let share = ShardShare::new(index, total, total).unwrap_or_default();
-        Self { discords, session: process.session.0.clone(), url: url.to_owned(), share }
+        let session = process.session.0.clone();
+        Self { discords, session, url: url.to_owned(), bot_shard: process.bot_shard }
     }
 
     /// The id of the bot's user.
@@ -50,24 +48,13 @@ impl Ready {
         &self,
         guilds: impl IntoIterator<Item = GuildId>,
     ) -> Option<String> {
-        self.adding(guilds, [])
-    }
-
-    /// The same for a running process of discord.js, which reports a leave for each guild that READY does not name. The
-    /// `kept` guilds have only their id, so they don't become unavailable.
-    pub(in crate::proxy) fn adding(
-        &self,
-        guilds: impl IntoIterator<Item = GuildId>,
-        kept: impl IntoIterator<Item = GuildId>,
-    ) -> Option<String> {
         let mut ready: BTreeMap<&str, Box<RawValue>> = serde_json::from_str(&self.discords).ok()?;
-        let mut guilds: Vec<_> = guilds.into_iter().map(unavailable).collect();
-        guilds.extend(kept.into_iter().map(|guild| json!({ "id": guild.0.to_string() })));
+        let guilds: Vec<_> = guilds.into_iter().map(unavailable).collect();
         let own = [
             ("v", json!(VERSION)),
             ("session_id", json!(self.session)),
             ("resume_gateway_url", json!(self.url)),
-            ("shard", json!(self.share.get())),
+            ("shard", json!([self.bot_shard.index, self.bot_shard.total.get()])),
             // This must be a list of texts, because forks of discord.py join them.
             ("_trace", json!(["apolo"])),
             ("guilds", json!(guilds)),
@@ -108,7 +95,12 @@ mod tests {
     fn ready_keeps_what_discord_says_and_tells_this_session() {
         let discords = r#"{"v":9,"user":{"id":"1","new":[1.0]},"session_id":"discords","shard":[3,16],"application":{"id":"2"},"unheard_of":{}}"#;
         let (session, url) = ("own".to_owned(), "ws://here".to_owned());
-        let ready = Ready { discords: discords.to_owned(), session, url, share: ShardShare::ALL };
+        let ready = Ready {
+            discords: discords.to_owned(),
+            session,
+            url,
+            bot_shard: BotShard::new(0, 1).unwrap(),
+        };
 
         let ready: Value = serde_json::from_str(&ready.naming([GuildId(7)]).unwrap()).unwrap();
 

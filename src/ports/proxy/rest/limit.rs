@@ -46,8 +46,6 @@ pub(super) const REFUSED: &str = "x-apolo-refused";
 pub enum PortKind {
     /// The cluster's gateway.
     Gateway,
-    /// The per-node port.
-    PerNode,
     /// The port of a bot in Rust, which has no gateway.
     RestOnly,
 }

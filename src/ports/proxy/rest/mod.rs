@@ -5,7 +5,6 @@ mod detour;
 mod forward;
 mod held;
 mod limit;
-mod notes;
 mod reader;
 mod route;
 #[cfg(test)]
@@ -20,7 +19,7 @@ use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
 use tokio::{
-    sync::{broadcast, watch},
+    sync::watch,
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -32,14 +31,13 @@ use apolo_base::model::Token;
 use apolo_discord::gateway::{InteractionStage, RefusedUrl};
 use apolo_shards::held::is_marked;
 use forward::Forward;
-use route::{Route, answered_interaction, fetched_guild};
+use route::{Route, answered_interaction};
 
 #[cfg(any(test, feature = "testing"))]
 pub use detour::fuzz_detour;
 pub use detour::serve_rest_detours;
 pub use held::discord_sender;
 pub use limit::{PortKind, RestPort};
-pub(super) use notes::RequestNotes;
 pub use reader::discord_reader;
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
@@ -55,10 +53,6 @@ const ROUNDED_FROM_SHARDS: u32 = 100;
 
 /// A day in milliseconds, for `reset_after`.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-
-/// How many answered interactions a receiver of [`Rest::answered`] may be behind. Missed ones are acknowledged like all
-/// other events.
-const ANSWERED_MAX: usize = 1_024;
 
 /// Why a bot can't connect yet.
 pub(super) const NOT_READY: &str = "this apolo node is not in a cluster yet, or the cluster has older nodes or a lower --format-max; `apolo status` says which";
@@ -87,10 +81,8 @@ pub(super) struct Rest {
     stop: CancellationToken,
     token: Token,
     is_member: watch::Receiver<bool>,
-    answered: broadcast::Sender<u64>,
     shards: Recommendation,
     pub(super) last_refusal: LastRefusal,
-    pub(super) notes: RequestNotes,
     /// Whether its requests give way to those of the bot.
     is_spare: bool,
 }
@@ -109,33 +101,15 @@ impl Rest {
         port: RestPort,
         stop: CancellationToken,
     ) -> Result<Self, RefusedUrl> {
-        let (answered, _) = broadcast::channel(ANSWERED_MAX);
         let shards = Recommendation(Box::new(|| 1));
         let last_refusal = LastRefusal::default();
         let forward = Forward::new(api)?;
-        Ok(Self {
-            forward,
-            port,
-            stop,
-            token,
-            is_member,
-            answered,
-            shards,
-            last_refusal,
-            notes: RequestNotes::default(),
-            is_spare: false,
-        })
+        Ok(Self { forward, port, stop, token, is_member, shards, last_refusal, is_spare: false })
     }
 
     /// Recommends this number of shards to bots, instead of one.
     pub(super) fn recommending(self, shards: impl Fn() -> u32 + Send + Sync + 'static) -> Self {
         Self { shards: Recommendation(Box::new(shards)), ..self }
-    }
-
-    /// The ids of the interactions that the bot answers from now on. Their events are handled, and must not be sent to
-    /// another process, because a second answer is an error.
-    pub(super) fn answered(&self) -> broadcast::Receiver<u64> {
-        self.answered.subscribe()
     }
 
     /// Answers all requests except those for a WebSocket. If the client disconnects, the future is dropped, which also
@@ -157,18 +131,11 @@ impl Rest {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),
             Route::GatewayBot => {
-                let answer = self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await;
-                self.notes.note_login(Instant::now());
-                answer
+                self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await
             }
             Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
             Route::Discord => {
                 let _waiting = self.port.supervised.request();
-                let fetched = if self.port.kind == PortKind::PerNode {
-                    fetched_guild(&request)
-                } else {
-                    None
-                };
                 let answer = if is_marked(request.uri().path()) {
                     Box::pin(self.answer_held(request)).await
                 } else {
@@ -176,11 +143,6 @@ impl Rest {
                 };
                 if let Some(pause) = limit::retry_after(&answer) {
                     self.port.supervised.will_retry(pause);
-                }
-                if let Some(guild) = fetched
-                    && answer.status().is_success()
-                {
-                    self.notes.note_fetched(guild, Instant::now());
                 }
                 answer
             }
@@ -223,8 +185,6 @@ impl Rest {
                 {
                     self.port.interactions.note(id, InteractionStage::Accepted);
                     self.port.counters.note_accepted(id);
-                    // Without a connected bot, there is no receiver.
-                    let _ = self.answered.send(id);
                 }
                 answer
             }

@@ -3,7 +3,6 @@
 use http::{Method, Request, Uri};
 
 use crate::rest_limit::WaitUnit;
-use apolo_base::model::GuildId;
 
 /// Who answers a request, and whether it needs a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,14 +41,6 @@ impl Route {
 pub(super) fn answered_interaction<B>(request: &Request<B>) -> Option<u64> {
     match segments(request.uri()).as_slice() {
         ["interactions", id, _, "callback"] if request.method() == Method::POST => id.parse().ok(),
-        _ => None,
-    }
-}
-
-/// The guild that this request asks for: `GET /guilds/ID`.
-pub(super) fn fetched_guild<B>(request: &Request<B>) -> Option<GuildId> {
-    match segments(request.uri()).as_slice() {
-        ["guilds", id] if request.method() == Method::GET => id.parse().ok().map(GuildId),
         _ => None,
     }
 }

@@ -34,7 +34,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The events that were sent in a bot's session and are not handled yet.
 #[derive(Debug)]
-pub(in crate::proxy) struct Journal<T> {
+pub(super) struct Journal<T> {
     /// The sequence number (`s`) of the last payload.
     sequence: u64,
     /// The sequence number of the last payload that can't be sent again.
@@ -69,7 +69,7 @@ struct Entry<T> {
 }
 
 impl<T> Journal<T> {
-    pub(in crate::proxy) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             sequence: 0,
             own: 0,
@@ -88,7 +88,7 @@ impl<T> Journal<T> {
     }
 
     /// A journal that continues after the payload with this sequence number.
-    pub(in crate::proxy) fn after(sequence: u64, now: Instant) -> Self {
+    pub(super) fn after(sequence: u64, now: Instant) -> Self {
         Self { sequence, own: sequence, ..Self::new(now) }
     }
 
@@ -98,23 +98,18 @@ impl<T> Journal<T> {
         Self { position, asked: position, handled: position, ..Self::after(self.sequence, now) }
     }
 
-    /// The sequence number of the last payload.
-    pub(in crate::proxy) const fn last_sequence(&self) -> u64 {
-        self.sequence
-    }
-
     /// The current position. [`Journal::has_read`] tells whether the process has read everything before it.
-    pub(in crate::proxy) const fn position(&self) -> u64 {
+    pub(super) const fn position(&self) -> u64 {
         self.position
     }
 
     /// Whether the process has read everything up to this position.
-    pub(in crate::proxy) fn has_read(&self, position: u64) -> bool {
+    pub(super) fn has_read(&self, position: u64) -> bool {
         self.last_read() >= position
     }
 
     /// Whether the process has read all payloads that can't be sent again.
-    pub(in crate::proxy) fn has_read_own(&self) -> bool {
+    pub(super) fn has_read_own(&self) -> bool {
         self.has_read(self.own_position)
     }
 
@@ -136,7 +131,7 @@ impl<T> Journal<T> {
     }
 
     /// The sequence number for the next payload.
-    pub(in crate::proxy) const fn next_sequence(&mut self) -> u64 {
+    pub(super) const fn next_sequence(&mut self) -> u64 {
         self.sequence += 1;
         self.position += 1;
         self.sequence
@@ -144,19 +139,19 @@ impl<T> Journal<T> {
 
     /// The sequence number for a payload that the endpoint creates itself, such as a guild from the node's copy. The
     /// payload is not stored, so the session can't be resumed before it.
-    pub(in crate::proxy) const fn next_own_sequence(&mut self) -> u64 {
+    pub(super) const fn next_own_sequence(&mut self) -> u64 {
         self.own = self.next_sequence();
         self.own_position = self.position;
         self.own
     }
 
     /// Records the event of the last payload.
-    pub(in crate::proxy) fn sent(&mut self, event: T) {
+    pub(super) fn sent(&mut self, event: T) {
         self.note(event, true);
     }
 
     /// Records an event that is not sent. It counts as handled together with the events before it.
-    pub(in crate::proxy) fn passed_over(&mut self, event: T) {
+    pub(super) fn passed_over(&mut self, event: T) {
         self.position += 1;
         self.note(event, false);
     }
@@ -167,7 +162,7 @@ impl<T> Journal<T> {
     }
 
     /// The payload of a ping, if one is due. With `hurry`, a ping for new events is due at once.
-    pub(in crate::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
+    pub(super) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
         let is_urgent =
             hurry && self.asked < self.position && self.unanswered.len() < UNANSWERED_MAX;
         if !is_urgent && now < self.next_ping() {
@@ -187,7 +182,7 @@ impl<T> Journal<T> {
     }
 
     /// When the next ping is due.
-    pub(in crate::proxy) fn next_ping(&self) -> Instant {
+    pub(super) fn next_ping(&self) -> Instant {
         let (asked, at) = (self.asked, self.asked_at);
         if self.unanswered.len() >= UNANSWERED_MAX {
             return at + BEHIND_PING_EVERY;
@@ -204,7 +199,7 @@ impl<T> Journal<T> {
     }
 
     /// Handles the answer to a ping.
-    pub(in crate::proxy) fn pong(&mut self, payload: &[u8], now: Instant) {
+    pub(super) fn pong(&mut self, payload: &[u8], now: Instant) {
         // Unsolicited pongs are allowed (RFC 6455, 5.5.3). They only show that the process is alive.
         self.heard = now;
         self.unanswered_since = None;
@@ -222,7 +217,7 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the handled events.
-    pub(in crate::proxy) fn handled(&mut self) -> Vec<T> {
+    pub(super) fn handled(&mut self) -> Vec<T> {
         let mut handled = Vec::new();
         while let Some(entry) = self.open.pop_front_if(|entry| entry.position <= self.handled) {
             handled.push(entry.event);
@@ -231,7 +226,7 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the events that were read and for which `is_urgent` returns true.
-    pub(in crate::proxy) fn remove_read_if(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(super) fn remove_read_if(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
         self.remove_up_to_if(self.last_read(), is_urgent)
     }
 
@@ -242,7 +237,7 @@ impl<T> Journal<T> {
 
     /// Removes and returns the events for which `is_meant` returns true, read or not. The caller decides whether they
     /// count as handled.
-    pub(in crate::proxy) fn remove_if(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(super) fn remove_if(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
         self.take_out(|entry| is_meant(&entry.event))
     }
 
@@ -254,46 +249,19 @@ impl<T> Journal<T> {
 
     /// Removes and returns the events up to the payload with this sequence number. `None` if the number is impossible,
     /// or if the process lacks something that can't be sent again.
-    pub(in crate::proxy) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
+    pub(super) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
         let is_possible = (self.own..=self.sequence).contains(&sequence);
         is_possible.then(|| self.remove_through(sequence))
     }
 
     /// The same for a session that will not continue, so that any number will do.
-    pub(in crate::proxy) fn remove_through(&mut self, sequence: u64) -> Vec<T> {
+    pub(super) fn remove_through(&mut self, sequence: u64) -> Vec<T> {
         self.take_out(|entry| entry.sequence <= sequence)
     }
 
-    /// Continues after a lost connection. The process says that it has read everything up to `sequence`. Returns the
-    /// events that it has read, and those that must be sent again. `None` if the number is impossible, or if the
-    /// process lacks something that can't be sent again.
-    pub(in crate::proxy) fn resume(
-        &mut self,
-        sequence: u64,
-        now: Instant,
-    ) -> Option<(Vec<T>, Vec<T>)> {
-        if !(self.own..=self.sequence).contains(&sequence) {
-            return None;
-        }
-        let (mut read, mut again) = (Vec::new(), Vec::new());
-        for entry in self.open.drain(..) {
-            let is_read = entry.sequence <= sequence || !entry.was_sent;
-            if is_read { &mut read } else { &mut again }.push(entry.event);
-        }
-        let position = self.position;
-        let own = self.own;
-        *self = Self { sequence, own, position, asked: position, ..Self::new(now) };
-        self.handled = position;
-        Some((read, again))
-    }
-
     /// The events that were sent and are not handled yet.
-    pub(in crate::proxy) fn unhandled(&self) -> impl Iterator<Item = &T> {
+    pub(super) fn unhandled(&self) -> impl Iterator<Item = &T> {
         self.open.iter().filter(|entry| entry.was_sent).map(|entry| &entry.event)
-    }
-
-    pub(in crate::proxy) fn is_empty(&self) -> bool {
-        self.open.is_empty()
     }
 
     /// Whether the process has handled everything, and owes no answer.
@@ -314,7 +282,7 @@ impl<T> Journal<T> {
     }
 
     /// Whether the process has not answered for too long.
-    pub(in crate::proxy) fn is_silent(&self, now: Instant) -> bool {
+    pub(super) fn is_silent(&self, now: Instant) -> bool {
         now >= self.heard + SILENCE_MAX
     }
 }
@@ -383,7 +351,7 @@ mod tests {
         assert_eq!(rig.journal.handled(), [1, 2]);
         rig.ping(1_600);
         assert_eq!(rig.journal.handled(), [3]);
-        assert!(rig.journal.is_empty());
+        assert!(rig.journal.open.is_empty());
     }
 
     #[test]
@@ -427,27 +395,15 @@ mod tests {
     }
 
     #[test]
-    fn a_resume_brings_what_was_not_read_with_sequences_that_have_no_hole() {
-        let mut rig = Rig::new();
-        rig.send(1..=2);
-        rig.journal.passed_over(100);
-        rig.send(3..=4);
-
-        assert_eq!(rig.journal.resume(5, rig.at(50)), None, "there was no such dispatch");
-        let resumed = rig.journal.resume(2, rig.at(50));
-
-        assert_eq!(resumed, Some((vec![1, 2, 100], vec![3, 4])));
-        assert_eq!(rig.journal.next_sequence(), 3);
-    }
-
-    #[test]
     fn a_process_that_has_not_read_its_guilds_can_not_resume() {
         let mut rig = Rig::new();
         let guild = rig.journal.next_own_sequence();
         rig.send(1..=1);
 
-        assert_eq!(rig.journal.resume(guild - 1, rig.at(50)), None);
-        assert_eq!(rig.journal.resume(guild, rig.at(50)), Some((vec![], vec![1])));
+        assert_eq!(rig.journal.read_through(guild - 1), None);
+        assert_eq!(rig.journal.read_through(guild + 2), None, "there was no such dispatch");
+        assert_eq!(rig.journal.read_through(guild), Some(vec![]));
+        assert_eq!(rig.journal.read_through(guild + 1), Some(vec![1]));
     }
 
     #[test]

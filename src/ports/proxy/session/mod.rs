@@ -1,5 +1,4 @@
-//! A process's session on the cluster's gateway, for as long as its claim is at this node. `journal` and `presence` also
-//! serve `per_node`.
+//! A process's session on the cluster's gateway, for as long as its claim is at this node.
 //!
 //! [`BotSession`] has the socket, the clock and the log. Its parts decide, and an event passes them in this order:
 //!
@@ -50,13 +49,13 @@ mod fixtures;
 mod held;
 mod intents;
 mod interactions;
-pub(super) mod journal;
+mod journal;
 mod knowledge;
 mod life;
 mod load;
 mod memory;
 mod old_lists;
-pub(super) mod presence;
+mod presence;
 mod progress;
 mod ready;
 mod release;

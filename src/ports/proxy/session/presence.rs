@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 /// The gateway command that sets this presence.
-pub(in crate::proxy) fn presence_command(presence: Value) -> String {
+pub(super) fn presence_command(presence: Value) -> String {
     json!({ "op": 3, "d": in_full(presence) }).to_string()
 }
 
 /// The presence in the form that Discord documents. IDENTIFY is more lenient than opcode 3, and libraries rely on that:
 /// they leave out the status, and write `game` as in older versions of the API.
-pub(in crate::proxy) fn in_full(mut presence: Value) -> Value {
+pub(super) fn in_full(mut presence: Value) -> Value {
     let Some(fields) = presence.as_object_mut() else { return presence };
     fields.retain(|_, value| !is_unset(value));
     // discordgo writes a game without a name if the bot has set none.
@@ -28,7 +28,7 @@ pub(in crate::proxy) fn in_full(mut presence: Value) -> Value {
 
 /// The presence that an IDENTIFY asks for, unless the bot has set none. Eris identifies as `offline` by default, and its
 /// bots are online all the same. As an update, that status would hide them.
-pub(in crate::proxy) fn of_identify(mut presence: Value) -> Option<Value> {
+pub(super) fn of_identify(mut presence: Value) -> Option<Value> {
     if let Some(status) = presence.get_mut("status").filter(|status| **status == "offline") {
         *status = "online".into();
     }

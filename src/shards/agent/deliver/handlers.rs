@@ -13,7 +13,7 @@ use futures_util::future::FutureExt as _;
 use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 
-use super::{Deliverer, unfinished::Acknowledging};
+use super::Deliverer;
 use crate::agent::deliver::{
     lanes::{Lane, LaneEntry},
     outcome::HandlerFailure,
@@ -49,11 +49,8 @@ pub(super) struct FinishedHandler {
     /// The event that it was called for. `None` if it was called for a guild.
     event: Option<Sequence>,
     generation: u64,
-    ended: HandlerEnd,
+    failure: Option<HandlerFailure>,
 }
-
-/// The result of a handler: whether it failed, or that its event will be acknowledged later.
-pub(super) type HandlerEnd = Result<Option<HandlerFailure>, PendingOutcome>;
 
 impl LaneEntry for PendingEvent {
     fn bytes(&self) -> usize {
@@ -79,10 +76,10 @@ impl Deliverer {
     pub(super) fn note_finished_handler(&mut self, done: Result<FinishedHandler, JoinError>) {
         let done = done.expect("handlers catch their panics and are aborted only with this task");
         match done.event {
-            Some(sequence) => self.record_outcome(sequence, done.generation, done.ended),
+            Some(sequence) => self.record_outcome(sequence, done.generation, done.failure),
             None => {
                 self.introductions.finished();
-                self.note_introduction(done.ended.unwrap_or_default());
+                self.note_introduction(done.failure);
             }
         }
         while let Some(pending) = self.lanes.next(done.lane) {
@@ -124,7 +121,7 @@ impl Deliverer {
             HandlerWork::Event { name, raw } => {
                 self.outcomes.count(name, position.redelivered);
                 if !self.wants(name) {
-                    self.record_outcome(sequence, generation, Ok(None));
+                    self.record_outcome(sequence, generation, None);
                     return Started::Finished;
                 }
                 let event = self.decode(name, raw, sequence);
@@ -144,22 +141,22 @@ impl Deliverer {
                 let handler = AssertUnwindSafe(handler).catch_unwind();
                 let began = Instant::now();
                 self.running.spawn(async move {
-                    let ended = ended(handler.await);
+                    let failure = failure_of(handler.await);
                     if event.is_some() {
                         histogram!("apolo_handler_seconds").record(began.elapsed());
                     }
-                    FinishedHandler { lane, event, generation, ended }
+                    FinishedHandler { lane, event, generation, failure }
                 });
                 return Started::Runs;
             }
             Err(panic) => Err(panic),
         };
-        if matches!(result, Ok(EventOutcome::Later(_) | EventOutcome::LeftToNextOwner)) {
+        if matches!(result, Ok(EventOutcome::LeftToNextOwner)) {
             self.unfinished.keep_started(pending);
         }
         match event {
-            Some(sequence) => self.record_outcome(sequence, generation, ended(result)),
-            None => self.note_introduction(ended(result).unwrap_or_default()),
+            Some(sequence) => self.record_outcome(sequence, generation, failure_of(result)),
+            None => self.note_introduction(failure_of(result)),
         }
         Started::Finished
     }
@@ -190,15 +187,8 @@ impl Deliverer {
         &mut self,
         sequence: Sequence,
         generation: u64,
-        ended: HandlerEnd,
+        failure: Option<HandlerFailure>,
     ) {
-        let failure = match ended {
-            Ok(failure) => failure,
-            Err(unacknowledged) => {
-                let acknowledging = Acknowledging { sequence, generation, unacknowledged };
-                return self.unacknowledged.push(acknowledging);
-            }
-        };
         // An event that was left unhandled comes again. If its session has ended, it does not, and counts as failed.
         if matches!(failure, Some(HandlerFailure::Unhandled))
             && generation == self.tracker.generation()
@@ -243,12 +233,11 @@ pub(super) enum Started {
     Deferred,
 }
 
-pub(super) fn ended(result: Result<EventOutcome, Box<dyn Any + Send>>) -> HandlerEnd {
+fn failure_of(result: Result<EventOutcome, Box<dyn Any + Send>>) -> Option<HandlerFailure> {
     match result {
-        Ok(EventOutcome::Handled) => Ok(None),
-        Ok(EventOutcome::Failed(error)) => Ok(Some(HandlerFailure::error(error.as_ref()))),
-        Ok(EventOutcome::Later(later)) => Err(later),
-        Ok(EventOutcome::LeftToNextOwner) => Ok(Some(HandlerFailure::Unhandled)),
-        Err(panic) => Ok(Some(HandlerFailure::panic(panic.as_ref()))),
+        Ok(EventOutcome::Handled) => None,
+        Ok(EventOutcome::Failed(error)) => Some(HandlerFailure::error(error.as_ref())),
+        Ok(EventOutcome::LeftToNextOwner) => Some(HandlerFailure::Unhandled),
+        Err(panic) => Some(HandlerFailure::panic(panic.as_ref())),
     }
 }

@@ -79,12 +79,6 @@ impl<T: LaneEntry> Lanes<T> {
     }
 
     /// The waiting events, in order within each lane.
-    #[expect(clippy::disallowed_methods, reason = "the order of the lanes does not matter")]
-    pub(crate) fn queued(&self) -> impl Iterator<Item = (Lane, &T)> {
-        self.busy.iter().flat_map(|(lane, queue)| queue.iter().map(|event| (*lane, event)))
-    }
-
-    /// The waiting events, in order within each lane.
     pub(crate) fn into_waiting(self) -> impl Iterator<Item = T> {
         self.busy.into_values().flatten()
     }

@@ -7,10 +7,10 @@
 //! | `window` | how far delivery may be ahead of the committed checkpoint, and which events are repeats |
 //! | `lanes` | which events wait: handlers of one guild run in order, those of different guilds concurrently |
 //! | `tracker` | which events are finished |
-//! | `unfinished` | which events await their acknowledgement, or start again after a lapse of the lease |
+//! | `unfinished` | which events start again after a lapse of the lease |
 //! | `backlog` | the limits that the cluster's gateway sets |
 //! | `guild_counter`, `outcome`, `progress` | what the agent reports: the shard's [`Progress`] |
-//! | `introductions`, `points` | what the bot has to be told about its guilds |
+//! | `introductions` | what the bot has to be told about its guilds |
 //! | `resharding` | which events are compared or skipped, and when the shard pauses |
 //!
 //! Order of calls: [`Deliverer::new`], then [`Deliverer::run`], which takes items from the queue. An event goes to
@@ -26,7 +26,6 @@ mod handlers;
 mod introductions;
 mod lanes;
 pub(super) mod outcome;
-mod points;
 pub(super) mod progress;
 pub(super) mod resharding;
 mod sessions;
@@ -41,10 +40,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    future::{BoxFuture, join},
-    stream::{FuturesUnordered, StreamExt as _},
-};
+use futures_util::future::{BoxFuture, join};
 use tokio::{
     sync::{Notify, mpsc, watch},
     task::JoinSet,
@@ -76,8 +72,6 @@ use tracker::Tracker;
 
 use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
-use points::PointRequests;
-use unfinished::Acknowledging;
 use unfinished::UnfinishedEvents;
 use window::{AHEAD_WITH_BACKLOG_MAX, BATCH, DeliveryWindow, WindowSize};
 
@@ -92,8 +86,7 @@ const WAITING_MAX: usize = 1_024;
 /// The same in bytes, because a chunk of members has half a megabyte. It is as much as the queue holds.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// How many bytes of events the bot may have without having finished or acknowledged them. A process beside the node
-/// acknowledges after about a second, in which no library reads this much.
+/// How many bytes of events the bot may have without having finished or acknowledged them.
 const UNFINISHED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How many notices may wait for a slow notice handler. If there are more, events wait too.
@@ -140,8 +133,6 @@ pub(crate) struct Deliverer {
     drained: bool,
     lanes: Lanes<PendingEvent>,
     running: JoinSet<FinishedHandler>,
-    /// Events that were not acknowledged yet when their handlers ended. `has_room` bounds their number.
-    unacknowledged: FuturesUnordered<Acknowledging>,
     unfinished: UnfinishedEvents,
     guild_counter: GuildCounter,
     outcomes: Outcomes,
@@ -149,7 +140,6 @@ pub(crate) struct Deliverer {
     /// The node's copy of the shard's guilds.
     guilds: GuildCopy,
     introductions: Introductions,
-    points: PointRequests,
     backlog: BacklogLink,
     role: ShardRole,
     interactions: Interactions,
@@ -209,7 +199,6 @@ impl Deliverer {
             DeliveryWindow::after_crash(checkpoint, size)
         };
         let introductions = Introductions::new(bot.introductions(), guilds.reader());
-        let points = PointRequests::new(bot.asks_for_points());
         let (notices, inbox) = mpsc::channel(NOTICES_MAX);
         tokio::spawn(sessions::pass_notices(Arc::clone(&bot), inbox));
         Self {
@@ -225,14 +214,12 @@ impl Deliverer {
             drained: false,
             lanes: Lanes::default(),
             running: JoinSet::new(),
-            unacknowledged: FuturesUnordered::new(),
             unfinished: UnfinishedEvents::default(),
             guild_counter: GuildCounter::new(live_counts, uncommitted),
             outcomes: Outcomes::default(),
             wanted,
             guilds,
             introductions,
-            points,
             backlog: BacklogLink::new(backlog),
             role,
             interactions: start.interactions,
@@ -273,14 +260,6 @@ impl Deliverer {
                 () = self.shared.lapsed.cancelled() => continue,
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => {
                     self.note_finished_handler(done);
-                    0
-                }
-                Some(acknowledged) = self.unacknowledged.next(), if !self.unacknowledged.is_empty() => {
-                    self.note_acknowledgements(acknowledged);
-                    0
-                }
-                () = self.points.asked(), if self.may_show_guilds() => {
-                    self.tell_point();
                     0
                 }
                 () = self.backlog.changed() => 0,

@@ -2,7 +2,7 @@
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use futures_util::{future::FutureExt as _, stream::StreamExt as _};
+use futures_util::future::FutureExt as _;
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{Deliverer, FenceClosed};
@@ -20,21 +20,15 @@ impl Deliverer {
     pub(super) async fn wait_for_handlers(&mut self) -> Result<(), FenceClosed> {
         loop {
             self.wait_for_lease().await?;
-            if self.is_drained() {
+            if self.running.is_empty() {
                 return Ok(());
             }
             tokio::select! {
                 biased;
                 () = self.shared.lapsed.cancelled() => {}
                 Some(done) = self.running.join_next() => self.note_finished_handler(done),
-                Some(acknowledged) = self.unacknowledged.next() => self.note_acknowledgements(acknowledged),
-                () = self.points.asked() => self.tell_point(),
             }
         }
-    }
-
-    fn is_drained(&self) -> bool {
-        self.running.is_empty() && self.unacknowledged.is_empty()
     }
 
     pub(super) async fn begin_session(&mut self, session: Session) -> Result<(), FenceClosed> {

@@ -1,22 +1,8 @@
-//! Events that are not handled yet. Some are acknowledged after their handlers have ended. Those that a lapse of the
-//! lease interrupts are kept, and delivered under the next lease.
+//! Events that are not handled yet. Those that a lapse of the lease interrupts are kept, and delivered under the next lease.
 
-use std::{
-    collections::BTreeMap,
-    mem,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
-use futures_util::{future::FutureExt as _, stream::StreamExt as _};
-
-use super::{
-    Deliverer, FenceClosed, HandlerWork, PendingEvent,
-    handlers::{HandlerEnd, ended},
-    lanes::LaneEntry as _,
-};
-use crate::bot::PendingOutcome;
+use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent, lanes::LaneEntry as _};
 use apolo_base::model::Sequence;
 
 /// The events that have left their lanes and are not handled yet, by generation and sequence. No RESUME brings them again.
@@ -52,41 +38,12 @@ impl UnfinishedEvents {
     }
 }
 
-/// An event whose handler has ended, but which is not acknowledged yet.
-pub(super) struct Acknowledging {
-    pub(super) sequence: Sequence,
-    pub(super) generation: u64,
-    pub(super) unacknowledged: PendingOutcome,
-}
-
-impl Future for Acknowledging {
-    type Output = LateAcknowledgement;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LateAcknowledgement> {
-        let (sequence, generation) = (self.sequence, self.generation);
-        let acknowledged = Pin::new(&mut self.unacknowledged).poll(cx);
-        acknowledged.map(|result| LateAcknowledgement {
-            sequence,
-            generation,
-            ended: ended(Ok(result)),
-        })
-    }
-}
-
-/// The late acknowledgement of an event.
-pub(super) struct LateAcknowledgement {
-    sequence: Sequence,
-    generation: u64,
-    ended: HandlerEnd,
-}
-
 impl Deliverer {
     /// If the lease has lapsed: ends the running handlers, waits for the next lease, and starts them again. Cancel safe.
     pub(super) async fn wait_for_lease(&mut self) -> Result<(), FenceClosed> {
         while self.shared.fence.is_down() || self.shared.lapsed.is_cancelled() {
             // A handler that was told to stop may have left its work undone, so no outcome counts any more.
             self.shared.lapsed.cancel();
-            self.unacknowledged.clear();
             self.running.shutdown().await;
             mem::take(&mut self.lanes).into_waiting().for_each(|it| self.unfinished.keep(it));
 
@@ -99,14 +56,5 @@ impl Deliverer {
             self.publish_progress();
         }
         Ok(())
-    }
-
-    /// Handles an acknowledgement, and all others that have arrived by now.
-    pub(super) fn note_acknowledgements(&mut self, first: LateAcknowledgement) {
-        let mut next = Some(first);
-        while let Some(LateAcknowledgement { sequence, generation, ended }) = next {
-            self.record_outcome(sequence, generation, ended);
-            next = self.unacknowledged.next().now_or_never().flatten();
-        }
     }
 }

@@ -60,7 +60,6 @@ pub struct Nodes {
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
     pub gateway: SocketAddr,
-    pub per_node: SocketAddr,
     pub http: SocketAddr,
     pub quic: SocketAddr,
 }
@@ -114,8 +113,8 @@ impl Nodes {
         CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())
             .map_err(io::Error::other)?;
         let addresses = |_| {
-            let [gateway, per_node, http, quic] = [(); 4].map(|()| free_address());
-            Addresses { gateway, per_node, http, quic }
+            let [gateway, http, quic] = [(); 3].map(|()| free_address());
+            Addresses { gateway, http, quic }
         };
         Ok(Self {
             discord: Arc::new(discord),
@@ -137,9 +136,9 @@ impl Nodes {
     pub(crate) fn move_to_machines(&mut self) {
         self.are_on_machines = true;
         for nth in 0..self.count() {
-            let [gateway, per_node, http, quic] =
-                [7420, 3002, 3000, 7400].map(|port| SocketAddr::from((network::host(nth), port)));
-            self.addresses[nth] = Addresses { gateway, per_node, http, quic };
+            let [gateway, http, quic] =
+                [7420, 3000, 7400].map(|port| SocketAddr::from((network::host(nth), port)));
+            self.addresses[nth] = Addresses { gateway, http, quic };
             self.data_dirs[nth] = self.file(nth, "").join("apolo-data");
         }
     }
@@ -163,7 +162,6 @@ impl Nodes {
             node.args(["--expect", &self.expect.to_string(), "--ca-dir", "ca"]);
         } else {
             node.env("APOLO_GATEWAY_ADDR", self.addresses[nth].gateway.to_string())
-                .env("APOLO_DISCORD_ADDR", self.addresses[nth].per_node.to_string())
                 .env("APOLO_BOT_ADDR", "none");
         }
         node.envs(self.variables.iter().cloned()).args(&self.settings);

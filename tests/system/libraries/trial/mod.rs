@@ -1,4 +1,4 @@
-//! Tests nodes and a bot on either port, under constant load, while processes are killed and sessions are lost.
+//! Tests nodes and a bot under constant load, while processes are killed and sessions are lost.
 //!
 //! After each fault, the load pauses, and the bots are compared with Discord.
 
@@ -15,12 +15,7 @@ use apolo::{
     model::shard_for_guild,
     simulator::{Fault, Rule, When},
 };
-use harness::{
-    DEADLINE,
-    discord::{quiet_discord, small_bot},
-    nodes::Nodes,
-    until,
-};
+use harness::{DEADLINE, discord::quiet_discord, nodes::Nodes, until};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
@@ -30,11 +25,7 @@ use self::{
     load::Load,
     nodes::NODES,
 };
-use super::{
-    bot::{LOOK_EVERY, Script},
-    guilds::Guilds,
-    stage::Port,
-};
+use super::{bot::LOOK_EVERY, guilds::Guilds};
 use crate::consumer::guilds::comparable;
 
 /// A fault that hits the cluster or its bots.
@@ -58,32 +49,21 @@ enum Returns {
     Later,
 }
 
-/// A discord.py bot waits up to 2ⁿ s after the nth time that it can't reach its node, and forgets that only after 34 minutes
-/// without such a time. A process that has outlived so many ends of its node is therefore replaced.
-const OUTLIVED_MAX: u32 = 2;
-
-/// Where the bot connects.
-enum Setup {
-    /// Each node has a process of this bot on its per-node port.
-    PerNode(Script),
-    Gateway(Gateway),
-}
-
 struct Trial {
-    setup: Setup,
+    gateway: Gateway,
     nodes: Nodes,
     bots: Bots,
     load: Load,
     random: StdRng,
     /// The bot that the last fault has killed.
     last: Option<usize>,
-    /// How often each bot's node has ended since the bot was started.
-    outlived: [u32; NODES],
+    /// For each process, whether its entry node has ended since it was started.
+    has_resumed: [bool; SCRIPTS.len()],
     /// The joins and leaves before the last comparison. A bot may report them a second time.
     before: [BTreeSet<String>; 2],
     /// The shards whose bot, or whose bot's node, the last fault has killed. Their unacknowledged events come once more.
     interrupted: Vec<ShardId>,
-    /// hikari keeps no member counts. The others count a join twice if a crash of their entry node repeats it.
+    /// Libraries count a join twice if a crash of their entry node repeats it.
     has_exact_counts: bool,
     /// Whether a fault may have cost lists of members, as a lost session does. Discord then gets a new process's request
     /// for them, and refuses one within 30 s of the last, as it would without apolo.
@@ -97,34 +77,22 @@ struct Trial {
 }
 
 impl Trial {
-    /// `None` if the library is missing.
-    async fn on_the_per_node_port(script: Script, seed: u64) -> Option<Self> {
-        script.can_run().then_some(())?;
-        let nodes = nodes::start(small_bot(nodes::SHARDS, 0.0), NODES).await;
-        let bots = Bots::new((0..NODES).map(|nth| script.start(&Port::PerNode.url(&nodes, nth))));
-        Some(Self::start(Setup::PerNode(script), nodes, bots, seed).await)
-    }
-
     /// `None` if a library is missing.
-    async fn on_the_gateway(count: usize, seed: u64) -> Option<Self> {
+    async fn start(count: usize, seed: u64) -> Option<Self> {
         SCRIPTS.iter().all(|script| script.can_run()).then_some(())?;
         let nodes = nodes::start(quiet_discord(), count).await;
         let (gateway, bots) = Gateway::start(&nodes).await;
-        Some(Self::start(Setup::Gateway(gateway), nodes, bots, seed).await)
-    }
-
-    async fn start(setup: Setup, nodes: Nodes, bots: Bots, seed: u64) -> Self {
         let load = Load::start(Arc::clone(&nodes.discord), seed);
         let mut trial = Self {
-            has_exact_counts: !matches!(setup, Setup::PerNode(Script("bot_hikari.py"))),
-            setup,
+            has_exact_counts: true,
+            gateway,
             identifies: nodes::total().get().into(),
             nodes,
             bots,
             load,
             random: StdRng::seed_from_u64(seed),
             last: None,
-            outlived: [0; NODES],
+            has_resumed: [false; SCRIPTS.len()],
             before: Default::default(),
             interrupted: Vec::new(),
             may_lack_members: false,
@@ -132,31 +100,26 @@ impl Trial {
             repeats: 0,
         };
         trial.is_well().await;
-        trial
+        Some(trial)
     }
 
     /// Chooses the next fault at random. Nodes with many shards are hit more often.
     async fn draw(&mut self) -> Trouble {
-        if matches!(self.setup, Setup::PerNode(script) if script.is_python())
-            && let Some(bot) = self.outlived.iter().position(|it| *it >= OUTLIVED_MAX)
-        {
-            return Trouble::KillBot(bot);
-        }
         let shard = ShardId(self.random.random_range(0..nodes::total().get()));
         let owner = self.nodes.owner(shard).await;
         let bot = owner % self.bots.running().count();
         let reader = shard.0 as usize % SCRIPTS.len();
-        let has_resumed = matches!(self.setup, Setup::Gateway(_)) && self.outlived[reader] > 0;
         match self.random.random_range(0..20) {
-            // After three crashes in a row with the same events in progress, the node would blame these events and skip
-            // them.
+            // After crashes in a row, the node would blame the commands that have waited, and withhold them.
             0..7 if self.last != Some(bot) => Trouble::KillBot(bot),
             0..11 => Trouble::KillNode(owner, Returns::AtOnce),
             11..14 => Trouble::KillNode(owner, Returns::Later),
             14..16 => Trouble::Drain(owner),
             16 => Trouble::RestartAll,
             // A known limit: after its own RESUME, discord.py keeps the channels that are deleted during an outage.
-            _ if has_resumed && SCRIPTS[reader].is_python() => Trouble::KillBot(reader),
+            _ if self.has_resumed[reader] && SCRIPTS[reader].is_python() => {
+                Trouble::KillBot(reader)
+            }
             _ => Trouble::DropSession(shard),
         }
     }
@@ -166,35 +129,30 @@ impl Trial {
         say(&format!("{trouble:?}"));
         self.last = if let Trouble::KillBot(nth) = trouble { Some(nth) } else { None };
         self.may_lack_members |= self.last.is_none();
-        self.interrupted = match (trouble, &self.setup) {
-            (Trouble::KillBot(nth) | Trouble::KillNode(nth, _), Setup::PerNode(_)) => {
-                nodes::shards(&self.nodes).await.swap_remove(nth)
-            }
-            (Trouble::KillNode(nth, _), Setup::Gateway(gateway)) if nth != gateway.entry => vec![],
-            (Trouble::KillBot(_) | Trouble::KillNode(..), _) => nodes::total().shards().collect(),
+        let entry = self.gateway.entry;
+        self.interrupted = match trouble {
+            Trouble::KillNode(nth, _) if nth != entry => Vec::new(),
+            Trouble::KillBot(_) | Trouble::KillNode(..) => nodes::total().shards().collect(),
             _ => Vec::new(),
         };
-        if let (Trouble::KillNode(nth, _), Setup::Gateway(gateway)) = (trouble, &self.setup) {
-            self.has_exact_counts &= nth != gateway.entry;
+        if let Trouble::KillNode(nth, _) = trouble {
+            self.has_exact_counts &= nth != entry;
         }
-        let ends_connections = match (trouble, &self.setup) {
-            (Trouble::KillNode(nth, _) | Trouble::Restart(nth), Setup::Gateway(it)) => {
-                nth == it.entry
-            }
-            (Trouble::KillNode(..) | Trouble::RestartAll, _) => true,
+        let ends_connections = match trouble {
+            Trouble::KillNode(nth, _) | Trouble::Restart(nth) => nth == entry,
+            Trouble::RestartAll => true,
             _ => false,
         };
         if ends_connections {
             // Some libraries report no join right after they have identified again.
             self.load.settle();
         }
-        // On the gateway, events are unacknowledged when the fault hits, and flow again before they are compared.
-        let flow = if matches!(self.setup, Setup::Gateway(_)) { 50 } else { 0 };
-        self.load.sends(flow).await;
+        // Events are unacknowledged when the fault hits, and flow again before they are compared.
+        self.load.sends(50).await;
         let began = Instant::now();
         self.strike(trouble).await;
         let struck = began.elapsed();
-        self.load.sends(2 * flow).await;
+        self.load.sends(100).await;
         self.is_well().await;
         say(&format!("took {struck:?}, all well after {:?}", began.elapsed()));
     }
@@ -202,12 +160,9 @@ impl Trial {
     async fn strike(&mut self, trouble: Trouble) {
         match trouble {
             Trouble::KillBot(nth) => {
-                let next = match &mut self.setup {
-                    Setup::PerNode(script) => script.start(&Port::PerNode.url(&self.nodes, nth)),
-                    Setup::Gateway(gateway) => gateway.start_successor(nth),
-                };
+                let next = self.gateway.start_successor(nth);
                 self.bots.kill(nth, next).await;
-                self.outlived[nth] = 0;
+                self.has_resumed[nth] = false;
             }
             Trouble::KillNode(nth, returns) => {
                 let shards = nodes::shards(&self.nodes).await.swap_remove(nth);
@@ -215,7 +170,7 @@ impl Trial {
                 self.nodes.kill(nth);
                 if matches!(returns, Returns::Later) {
                     nodes::are_moved(&self.nodes).await;
-                    // A bot beside the dead node still has this guild, and misses the event.
+                    // The bot leaves a guild whose shard has just moved.
                     self.load.leave_one_of(&shards);
                 }
                 self.nodes.run(nth);
@@ -249,20 +204,15 @@ impl Trial {
     }
 
     fn prepare_for_end(&mut self, nth: usize) {
-        match &mut self.setup {
-            Setup::PerNode(_) => self.outlived[nth] += 1,
-            Setup::Gateway(gateway) => {
-                self.outlived = self.outlived.map(|it| it + u32::from(nth == gateway.entry));
-                gateway.avoid(&self.nodes, nth);
-            }
+        if nth == self.gateway.entry {
+            self.has_resumed.fill(true);
         }
+        self.gateway.avoid(&self.nodes, nth);
     }
 
     async fn drop_session(&mut self, shard: ShardId) {
         self.load.lose(Some(shard));
-        if let Setup::Gateway(gateway) = &mut self.setup {
-            gateway.lose_session(shard);
-        }
+        self.gateway.lose_session(shard);
         let discord = &self.nodes.discord;
         let is_sent = async || {
             let truth = discord.truth();
@@ -280,7 +230,7 @@ impl Trial {
         nodes::stay_whole(&self.nodes).await;
     }
 
-    /// If a node has no shards, moves one there from the node with the most, so that its bot gets events.
+    /// If a node has no shards, moves one there from the node with the most.
     async fn spread(&mut self) {
         let shards = nodes::shards(&self.nodes).await;
         let empty = shards.iter().position(Vec::is_empty);
@@ -309,23 +259,13 @@ impl Trial {
             sleep(LOOK_EVERY).await;
         }
         self.know_their_guilds().await;
-        // discord.py and disnake report no join in their first two seconds, also when connected to Discord itself.
-        let may_miss_joins = match &mut self.setup {
-            Setup::PerNode(script) => script.is_python(),
-            Setup::Gateway(gateway) => {
-                gateway.is_unharmed(&self.nodes, &mut self.bots).await;
-                self.last.is_some_and(|nth| SCRIPTS[nth].is_python())
-            }
-        };
-        let may_repeat = matches!(self.setup, Setup::PerNode(_)) || !self.interrupted.is_empty();
+        self.gateway.is_unharmed(&self.nodes, &mut self.bots).await;
+        // discord.py reports no join in its first two seconds, also when connected to Discord itself.
+        let may_miss_joins = self.last.is_some_and(|nth| SCRIPTS[nth].is_python());
+        let may_repeat = !self.interrupted.is_empty();
         let repeats = self.bots.count("message") - happened.messages.len();
         assert!(may_repeat || repeats == 0, "{repeats} messages came again");
         self.repeats += repeats;
-        // A known limit: on the per-node port, a join that is repeated after a node's crash may come after a leave.
-        if matches!(self.setup, Setup::PerNode(script) if script.0 == "bot_discordjs.mjs") {
-            let [joined, left] = &mut self.before;
-            left.extend(joined.intersection(&self.bots.heard("join")).cloned());
-        }
         let moves = [("join", happened.joins), ("leave", happened.leaves)];
         for ((event, happened), before) in moves.into_iter().zip(&mut self.before) {
             let heard = self.bots.heard(event);

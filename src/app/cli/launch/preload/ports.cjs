@@ -45,7 +45,7 @@ function followPorts() {
 /** @param {number} port */
 function freePort(port) {
   const [apolo, url] = ['APOLO_EXECUTABLE', 'APOLO_BOT_URL'].map(variable);
-  if (!apolo || ![3000, 3001, 3002].includes(port) || !isPermitted({ name: 'run', command: apolo })) return;
+  if (!apolo || ![3000, 3001].includes(port) || !isPermitted({ name: 'run', command: apolo })) return;
   try {
     const { stdout } = require('node:child_process').spawnSync(apolo, ['exec', `--free-port=${port}`]);
     if (url && Number(stdout)) process.env.APOLO_BOT_URL = url.replace(`//127.0.0.1:${port}/`, `//127.0.0.1:${Number(stdout)}/`);

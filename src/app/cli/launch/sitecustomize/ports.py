@@ -25,7 +25,7 @@ def follow_ports(module: ModuleType) -> None:
         if not port or self.type != module.SOCK_STREAM:
             bind(self, address)
             return
-        if port in (3000, 3001, 3002):
+        if port in (3000, 3001):
             free_port(port)
         try:
             bind(self, address)

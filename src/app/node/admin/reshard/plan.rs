@@ -1,8 +1,7 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
 use apolo_base::model::{
-    DISCORD_GUILDS_PER_SHARD_MAX, Format, PortProcess, ShardTotal, shard_for_guild, shard_multiple,
-    whole_millis,
+    DISCORD_GUILDS_PER_SHARD_MAX, Format, ShardTotal, shard_for_guild, shard_multiple, whole_millis,
 };
 use apolo_consensus::state::{ClusterConfig, State};
 use apolo_ports::api::ReshardPlan;
@@ -76,7 +75,7 @@ pub(super) fn plan(
         // The old guild copies are deleted at once.
         let facts =
             &NodeFacts { copy_bytes: if replaces { 0 } else { facts.copy_bytes }, ..facts.clone() };
-        check_node(name, facts, to)?;
+        check_node(name, facts)?;
         plan.disk_bytes = plan.disk_bytes.max(facts.copy_bytes);
         if facts.renews_sessions {
             plan.warnings.push(format!(
@@ -143,19 +142,7 @@ pub(super) fn connect_ms(state: &State, shards: u32) -> u64 {
     whole_millis(identify_time(shards, state.ledger().limits().map_or(1, |it| it.max_concurrency)))
 }
 
-fn check_node(name: &str, facts: &NodeFacts, to: ClusterConfig) -> Result<(), String> {
-    for &PortProcess { count, intents } in &facts.processes {
-        if !to.total.get().is_multiple_of(count) {
-            return Err(format!(
-                "the bot has {count} processes on the per-node port of {name}, which needs a multiple of {count} shards"
-            ));
-        }
-        if intents & !to.intents != 0 {
-            return Err(format!(
-                "the process on the per-node port of {name} has asked for an intent that the new shards lack; deploy the bot without it first"
-            ));
-        }
-    }
+fn check_node(name: &str, facts: &NodeFacts) -> Result<(), String> {
     let needed = facts.copy_bytes + FREE_MIN;
     match facts.free_bytes.filter(|free| facts.copy_bytes > 0 && *free < needed) {
         Some(free) => Err(format!(
@@ -182,24 +169,15 @@ mod tests {
             let to = ClusterConfig { application: ApplicationId(42), total, intents: 1 };
             plan(state, to, &[("node-1".to_owned(), facts)]).err().unwrap_or_default()
         };
-        let with_process = |count, intents| {
-            Some(NodeFacts { processes: vec![PortProcess { count, intents }], ..fine.clone() })
-        };
         let state = with_limits(Format::RESHARDING, 900);
         assert_eq!(refusal(&state, 3, Some(fine.clone())), "");
-        assert_eq!(refusal(&state, 3, with_process(3, 1)), "");
 
         for (said, cause) in [
             (refusal(&with_side_set(), 4, None), "--abort"),
             (refusal(&with_limits(Format::CLAIMS, 900), 3, None), "data format 8"),
             (refusal(&with_limits(Format::RESHARDING, 4), 3, None), "only 4 are left"),
             (refusal(&state, 3, None), "node-1 does not answer"),
-            (
-                refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine.clone() })),
-                "free disk",
-            ),
-            (refusal(&state, 3, with_process(2, 1)), "multiple of 2"),
-            (refusal(&state, 3, with_process(1, 0b11)), "an intent that the new shards lack"),
+            (refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine })), "free disk"),
         ] {
             assert!(said.contains(cause), "{cause}: {said}");
         }

@@ -295,12 +295,11 @@ async fn oauth_credentials_and_requests_without_any_reach_discord_as_they_are() 
 async fn an_answered_interaction_is_reported() {
     let (url, _asked, _tasks) = discord(ok).await;
     let endpoint = endpoint(&url).await;
-    let mut answered = endpoint.rest.answered();
 
     let path = "/api/v10/interactions/17/token/callback?with_response=true";
     client().post(format!("{}{path}", endpoint.url)).send().await.unwrap();
 
-    assert_eq!(answered.recv().await, Ok(17));
+    assert!(endpoint.rest.port.interactions.table().is_answered(17));
 }
 
 #[tokio::test]
