@@ -23,7 +23,7 @@ const SOAKED: Duration = Duration::from_secs(15);
 pub enum Earlier {
     /// The `apolo-chaos` binary of an earlier commit.
     Program(PathBuf),
-    /// The current program, limited to the first data format.
+    /// The current program, limited to the data format of the release before.
     Bounded,
 }
 

@@ -16,7 +16,7 @@ use super::cluster::{Cluster, Effect};
 use super::discord::Outage;
 use super::load::fleet;
 use super::machine::{Drift, Machine};
-use super::plan::{BotKind, Leases, Plan, any_span, millis};
+use super::plan::{BotKind, Plan, PlannedFormat, any_span, millis};
 use super::record;
 use super::reshardings::{self, Reshardings};
 use super::system::now;
@@ -219,7 +219,7 @@ impl Faults {
             self.begin(*fault, self.choose_machine(), cluster, state);
         }
         if self.world.phase() == Phase::Faults
-            && plan.leases == Leases::Upgraded
+            && plan.format == PlannedFormat::Upgraded
             && now() >= self.upgrade_at
             && let Some(old) = cluster.machines.iter().position(|it| it.format_max < Format::MAX)
         {

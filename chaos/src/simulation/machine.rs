@@ -29,7 +29,7 @@ use super::checks::{Condition, check, kills::Kill, service::watch_status};
 use super::discord::{API, TOKEN, shard_of};
 use super::disk::Disk;
 use super::load::{self, process::MachineLauncher};
-use super::plan::{BotKind, Leases};
+use super::plan::{BotKind, PlannedFormat};
 use super::record;
 use super::system::{self, ClockError, now};
 use super::thread::Thread;
@@ -112,8 +112,10 @@ impl Machine {
 
     /// Starts the node, as `apolo join` does.
     pub(crate) fn start(&mut self) {
-        self.format_max = match (self.world.plan.leases, self.world.phase()) {
-            (Leases::Leader, _) | (Leases::Upgraded, Phase::Starting) => Format::RESHARDING,
+        self.format_max = match (self.world.plan.format, self.world.phase()) {
+            (PlannedFormat::Previous, _) | (PlannedFormat::Upgraded, Phase::Starting) => {
+                Format::MIN
+            }
             _ => Format::MAX,
         };
         let config = self.config();

@@ -123,18 +123,19 @@ pub(crate) struct Plan {
     pub(crate) step_max: Duration,
     pub(crate) planted: Option<PlantedFault>,
     pub(crate) trouble: Option<Trouble>,
-    pub(crate) leases: Leases,
+    pub(crate) format: PlannedFormat,
     /// Whether Discord refuses a RESUME while the session's socket is open. Otherwise it closes that socket.
     pub(crate) refuses_second_socket: bool,
     pub(crate) buffers: BufferRules,
 }
 
-/// Who grants the leases. The cluster's format decides that.
+/// The data format that the nodes allow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Leases {
-    Voters,
-    Leader,
-    /// The leader, until a rolling restart during the faults raises the format.
+pub(crate) enum PlannedFormat {
+    Newest,
+    /// That of the release before.
+    Previous,
+    /// The previous one, until a rolling restart during the faults raises it.
     Upgraded,
 }
 
@@ -180,7 +181,7 @@ impl Plan {
             step_max: Duration::from_millis(40),
             planted,
             trouble: None,
-            leases: Leases::Voters,
+            format: PlannedFormat::Newest,
             refuses_second_socket: false,
             buffers: BufferRules::default(),
         }
@@ -226,12 +227,12 @@ impl Plan {
         plan.draw_faults(random);
         plan.draw_habits(random);
         plan.refuses_second_socket = random.random_bool(REFUSING_SHARE);
-        plan.leases = match random.random_range(0..6) {
-            // Older formats have no copies.
-            _ if matches!(bot, BotKind::Supervised(_)) => Leases::Voters,
-            0 => Leases::Leader,
-            1 if !plan.misses_no_broadcast => Leases::Upgraded,
-            _ => Leases::Voters,
+        plan.format = match random.random_range(0..6) {
+            // The previous format has no homes.
+            _ if matches!(bot, BotKind::Supervised(_)) => PlannedFormat::Newest,
+            0 => PlannedFormat::Previous,
+            1 if !plan.misses_no_broadcast => PlannedFormat::Upgraded,
+            _ => PlannedFormat::Newest,
         };
         if !plan.misses_no_broadcast && random.random_bool(RESHARDING_SHARE) {
             plan.add_resharding(random);
@@ -353,7 +354,7 @@ impl fmt::Display for Plan {
             return write!(f, "trouble: {}", trouble.name());
         }
         let second_socket = if self.refuses_second_socket { "refuses" } else { "accepts" };
-        writeln!(f, "leases: {:?}; Discord {second_socket} a second socket", self.leases)?;
+        writeln!(f, "format: {:?}; Discord {second_socket} a second socket", self.format)?;
         if self.reshards {
             writeln!(f, "the operator changes the number of shards")?;
         }

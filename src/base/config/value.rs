@@ -175,6 +175,12 @@ pub(super) fn profile(text: &str) -> Result<Profile, Invalid> {
 }
 
 pub(super) fn format(text: &str) -> Result<Format, Invalid> {
+    if text.parse().is_ok_and(|number| (Format::FIRST..Format::MIN).contains(&Format(number))) {
+        let min = Format::MIN;
+        return Err(Invalid::new(format!(
+            "is too old: remove the setting under apolo 0.7.0, and wait until `apolo status --json` shows format {min}"
+        )));
+    }
     let range = Format::MIN.0.into()..=Format::MAX.0.into();
     count(text, range).map(|number| Format(u8::try_from(number).unwrap_or(u8::MAX)))
 }

@@ -17,8 +17,10 @@ use serde::{Deserialize, Serialize};
 pub struct Format(pub u8);
 
 impl Format {
-    /// The format of a new cluster, and of a node that does not report any.
-    pub const MIN: Self = Self(5);
+    /// The format in which every log begins.
+    pub const FIRST: Self = Self(5);
+    /// The oldest format in which a node runs, that of the release before. An older one is raised first.
+    pub const MIN: Self = Self(13);
     /// The newest format that this version can read.
     pub const MAX: Self = Self(14);
     /// The first format with a job queue.
@@ -100,7 +102,7 @@ impl Format {
 
 impl Default for Format {
     fn default() -> Self {
-        Self::MIN
+        Self::FIRST
     }
 }
 
@@ -119,7 +121,7 @@ impl Formats {
     /// The formats of this version, before it knows its cluster's.
     #[must_use]
     pub fn allowing(format_max: Format) -> Self {
-        Self { reads: Format::MAX, allows: format_max.min(Format::MAX), writes: Format::MIN }
+        Self { reads: Format::MAX, allows: format_max.min(Format::MAX), writes: Format::FIRST }
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use apolo_base::model::{ClusterId, NodeId};
+use apolo_base::model::{ClusterId, Format, NodeId};
 
 /// How many items a list in a sentence contains at most.
 const NAMED_MAX: usize = 8;
@@ -137,6 +137,11 @@ pub enum Waiting {
         reached: usize,
         /// The other voters, with the reasons why they are not connected.
         missing: BTreeMap<String, String>,
+    },
+    /// This node is a member, but a leader of the release before keeps a data format that is too old for it.
+    OldFormat {
+        /// The cluster's format.
+        format: Format,
     },
     /// This node is a member, and asks Discord for the bot's id and its number of shards.
     Discord {
@@ -278,6 +283,12 @@ impl Display for Waiting {
                     list(missing)
                 )
             }
+            Self::OldFormat { format } => write!(
+                f,
+                "the cluster writes data format {format}, and this node needs {}; update the leader too, or remove \
+                 --format-max from the nodes of apolo 0.7.0",
+                Format::MIN
+            ),
             Self::NoLeader { voters, reached, missing } => {
                 let needed = voters / 2 + 1;
                 let missing = missing.iter().map(|(name, why)| format!("{name} ({why})"));

@@ -14,7 +14,7 @@
 //! It does not decide what is proposed, and it does not interpret a [`Command`](crate::state::Command).
 //!
 //! The usual order of calls: [`RaftHandle::start`], then `form` on the founder of a new cluster or `ask_admission` on a
-//! node that joins. After that, any node can call `propose` for a change and `catch_up` before a linearizable read;
+//! node that joins, and `reach_supported_format`. After that, any node can call `propose` for a change and `catch_up` before a linearizable read;
 //! followers forward both to the leader. Only the leader changes the members, one change at a time. Finally,
 //! `transfer_leadership` and `shutdown`.
 
@@ -26,6 +26,7 @@ mod error;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), expect(dead_code, reason = "other crates use only a part of it"))]
 pub mod fixtures;
+mod format;
 mod handle;
 mod leader_clock;
 mod leadership;

@@ -15,7 +15,7 @@ use apolo_base::{
 /// The version of most commands.
 const VERSION: u8 = 1;
 
-/// The version of commands that no apolo reads which reads [`Format::MIN`] alone: it must stop at one, not skip it.
+/// The version of commands that no apolo reads which reads [`Format::FIRST`] alone: it must stop at one, not skip it.
 const VERSION_OF_FORMATS: u8 = 2;
 
 /// A command as bytes.
@@ -125,7 +125,7 @@ pub fn take_state(bytes: Vec<u8>) -> Result<State, CodecError> {
 fn writable(state: State) -> Result<State, CodecError> {
     match state.format() {
         format if format > Format::MAX => Err(CodecError::Newer(format.0)),
-        format if format < Format::MIN => Err(postcard::Error::DeserializeBadEncoding.into()),
+        format if format < Format::FIRST => Err(postcard::Error::DeserializeBadEncoding.into()),
         _ => Ok(state),
     }
 }
@@ -138,7 +138,7 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// findings, their releases, the bot's stop, its data files, and its homes.
     const END: [u8; 54] = {
         let mut end = [0; 54];
-        end[11] = Format::MIN.0;
+        end[11] = Format::FIRST.0;
         end
     };
     let has = match version {

@@ -384,7 +384,7 @@ impl Command {
             Self::Copies(CopyCommand::Data(_)) => Format::BOT_DATA,
             Self::Copies(CopyCommand::Control(_)) => Format::BOT_CONTROL,
             Self::Copies(_) => Format::COPIES,
-            _ => Format::MIN,
+            _ => Format::FIRST,
         }
     }
 

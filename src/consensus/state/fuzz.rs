@@ -9,7 +9,7 @@ pub fn stored(bytes: &[u8]) {
     assert!(state == take_state(bytes.to_vec()).ok());
     if let Some(state) = state {
         let _ = (state.health(), state.held_bytes());
-        assert!((Format::MIN..=Format::MAX).contains(&state.format()));
+        assert!((Format::FIRST..=Format::MAX).contains(&state.format()));
         if state.format().0 >= bytes[0] {
             assert!(decode_state(&encode_state(&state)).is_ok());
         }

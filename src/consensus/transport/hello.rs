@@ -56,17 +56,15 @@ pub(super) struct NodeHello {
     /// may start with the same boot epoch. Encoded after the fields above, like all that follow.
     #[serde(skip)]
     pub(super) process: u64,
-    /// `None` if it is a profile of a newer version. An older version sends none and counts as using the default
-    /// profile.
+    /// `None` if it is a profile of a newer version.
     #[serde(skip)]
     profile: Option<Profile>,
-    /// The newest data format that the node can read, and (in `allows`) the newest that it lets the cluster write. An
-    /// older version sends neither, and can read only the first format.
+    /// The newest data format that the node can read, and (in `allows`) the newest that it lets the cluster write.
     #[serde(skip)]
     pub(super) reads: Format,
     #[serde(skip)]
     pub(super) allows: Format,
-    /// The node's clock. An older version does not send it.
+    /// The node's clock.
     #[serde(skip)]
     pub(super) clock: Option<UnixMillis>,
 }
@@ -127,21 +125,20 @@ impl NodeHello {
         if !bytes.starts_with(&MAGIC) {
             return Err(not_apolo());
         }
-        let (mut hello, rest): (Self, _) =
-            postcard::take_from_bytes(bytes).map_err(|_| not_apolo())?;
-        hello.profile = Some(Profile::default());
-        if !rest.is_empty() {
-            let profile = postcard::take_from_bytes::<Profile>(rest).ok();
-            hello.profile = profile.map(|(profile, _)| profile);
-            let process = profile.and_then(|(_, rest)| postcard::take_from_bytes(rest).ok());
-            let reads = process.and_then(|(_, rest)| postcard::take_from_bytes(rest).ok());
-            hello.process = process.map_or(0, |(process, _)| process);
-            let allows = reads.and_then(|(_, rest)| postcard::take_from_bytes(rest).ok());
-            hello.reads = reads.map_or(Format::MIN, |(reads, _)| reads);
-            let clock = allows.and_then(|(_, rest)| postcard::take_from_bytes(rest).ok());
-            hello.allows = allows.map_or(Format::MIN, |(allows, _)| allows);
-            hello.clock = clock.and_then(|(clock, _newer)| clock);
+        // The profile stays a number at first, because a newer version may have more of them.
+        let ((hello, profile, process, reads, allows), rest) =
+            postcard::take_from_bytes::<(Self, u8, u64, Format, Format)>(bytes)
+                .map_err(|_| not_apolo())?;
+        if reads < Format::MIN {
+            let text = format!(
+                "that node reads only data formats up to {reads}; update all nodes to apolo 0.7.0 first, or stop all \
+                 nodes and start them with the new version"
+            );
+            return Err(Mismatch::new(CloseCode::NoCommonVersion, text));
         }
+        let (clock, _newer) = postcard::take_from_bytes(rest).map_err(|_| not_apolo())?;
+        let profile = postcard::from_bytes(&[profile]).ok();
+        let hello = Self { process, profile, reads, allows, clock, ..hello };
         if hello.build.len() > BUILD_MAX { Err(not_apolo()) } else { Ok(hello) }
     }
 
@@ -282,7 +279,7 @@ mod tests {
     /// The encoded size of the clock.
     const CLOCK: usize = 3;
 
-    /// The encoded size of all fields that were added later: the profile, the process, the formats and the clock.
+    /// The encoded size of the last fields: the profile, the process, the formats and the clock.
     const LATER: usize = 4 + CLOCK;
 
     fn own() -> CertificateIdentity {
@@ -311,7 +308,7 @@ mod tests {
             "0b61706f6c6f20302e312e30",           // build
             "00",                                 // profile
             "4d",                                 // process
-            "0505",                               // the newest format that it reads, and allows
+            "0d0d",                               // the newest format that it reads, and allows
             "01ac02",                             // clock
         );
         let bytes = hello(&other()).encode();
@@ -333,47 +330,39 @@ mod tests {
     fn no_prefix_of_a_hello_is_a_hello() {
         let bytes = hello(&other()).encode();
 
-        // The profile, the process, the formats and the clock were added later.
-        for end in 0..bytes.len() - LATER {
+        for end in 0..bytes.len() {
             assert_eq!(NodeHello::decode(&bytes[..end]).unwrap_err().code, CloseCode::NotApolo);
         }
         assert_eq!(NodeHello::decode(b"GET / HTTP/1.1").unwrap_err().code, CloseCode::NotApolo);
     }
 
     #[test]
-    fn a_hello_without_a_profile_goes_by_the_default() {
-        let bytes = hello(&other()).encode();
+    fn a_node_of_an_older_release_is_refused_with_both_ways_to_upgrade() {
+        // The first release tells no clock.
+        for (reads, missing) in [(Format(6), CLOCK), (Format(12), 0)] {
+            let bytes = hello(&other()).with_formats(Formats { reads, ..().formats() }).encode();
 
-        let older = NodeHello { process: 0, clock: None, ..hello(&other()) };
-        assert_eq!(NodeHello::decode(&bytes[..bytes.len() - LATER]), Ok(older));
+            let parted = NodeHello::decode(&bytes[..bytes.len() - missing]).unwrap_err();
+
+            assert_eq!(parted.code, CloseCode::NoCommonVersion);
+            for words in [&format!("up to {reads}"), "0.7.0 first", "stop all nodes"] {
+                assert!(parted.reason.contains(words), "{}", parted.reason);
+            }
+        }
     }
 
     #[test]
-    fn a_hello_of_a_version_that_tells_no_clock_is_read() {
-        let bytes = hello(&other()).encode();
+    fn a_node_of_the_release_before_is_refused_once_the_cluster_writes_the_newest_format() {
+        let older = hello(&other());
+        let newer = hello(&other()).with_formats(Formats::allowing(Format::MIN));
+        let writing = |writes| Formats { writes, ..().formats() };
 
-        let older = NodeHello { clock: None, ..hello(&other()) };
-        assert_eq!(NodeHello::decode(&bytes[..bytes.len() - CLOCK]), Ok(older));
-    }
-
-    #[test]
-    fn a_node_whose_hello_has_no_formats_is_refused_once_the_cluster_writes_format_6() {
-        let formats = Formats { reads: Format(6), allows: Format(5), writes: Format(5) };
-        let newer = hello(&other()).with_formats(formats);
-        let older = NodeHello::decode(&newer.encode()[..newer.encode().len() - CLOCK - 2]).unwrap();
-        let writes = |format| Formats { writes: format, ..formats };
-
-        // A newer node accepts every format that it can read, also one above the format that it allows.
-        assert_eq!(NodeHello::decode(&newer.encode()), Ok(newer.clone()));
-        assert_eq!(newer.check_format(writes(Format(6))), Ok(()));
-        assert_eq!(older.check_format(writes(Format(5))), Ok(()));
-        let parted = older.check_format(writes(Format(6))).unwrap_err();
+        // A node accepts every format that it can read, also one above the format that it allows.
+        assert_eq!(newer.check_format(writing(Format::MAX)), Ok(()));
+        assert_eq!(older.check_format(writing(Format::MIN)), Ok(()));
+        let parted = older.check_format(writing(Format::MAX)).unwrap_err();
         assert_eq!(parted.code, CloseCode::NoCommonVersion);
-        assert!(
-            parted
-                .reason
-                .contains("writes data format 6, but that node reads only formats up to 5")
-        );
+        assert!(parted.reason.contains("format 14, but that node reads only formats up to 13"));
     }
 
     #[test]

@@ -178,7 +178,7 @@ fn a_file_is_no_newer_than_its_reader_and_says_if_it_lacks_jobs() {
 
 #[test]
 fn a_cluster_that_can_be_rolled_back_writes_version_1_by_default() {
-    let formats = [Format::MIN, Format(7), Format(8), Format::MAX];
+    let formats = [Format::FIRST, Format(7), Format(8), Format::MAX];
 
     assert_eq!(formats.map(default_version), [1, 1, 2, 2]);
 }

@@ -83,16 +83,6 @@ async fn ninety_six_bot_shards_are_all_connected_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_gateway_is_closed_while_the_cluster_keeps_the_older_format() {
-    let nodes = Nodes::start(1, &["--format-max=7"]).await;
-
-    let answer = gateway_bot(&nodes).await;
-
-    assert_eq!(answer.status(), 502);
-    assert!(answer.text().await.expect("a body").contains("--format-max"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_killed_process_is_logged_at_once() {
     let nodes = Nodes::start(1, &[]).await;
 

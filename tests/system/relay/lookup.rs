@@ -145,22 +145,3 @@ async fn thousands_of_queries_during_an_outage_of_the_gateway_each_get_503() {
     nodes.discord.clear_faults();
     until("an answer", is_answered).await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for the deadline of a query"]
-async fn below_format_10_a_node_answers_for_its_own_guilds_and_asks_no_other() {
-    let nodes = Nodes::start(3, &[PATIENT, "--format-max=9"]).await;
-    let (guild, owner) = (nodes.guilds()[0], nodes.owner(ShardId(0)).await);
-    let status = async |url: String, token: &str| {
-        reqwest::Client::new().get(url).bearer_auth(token).send().await.unwrap().status().as_u16()
-    };
-
-    for (nth, expected) in [(owner, [200, 200]), ((owner + 1) % 3, [503, 421])] {
-        let at = nodes.addresses[nth];
-        let for_bot = status(format!("http://{}/apolo/v1/guilds/{guild}", at.gateway), TOKEN).await;
-        let for_operator =
-            status(format!("http://{}/api/v1/guilds/{guild}", at.http), "test").await;
-
-        assert_eq!([for_bot, for_operator], expected);
-    }
-}

@@ -82,9 +82,9 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_ready_for_the_gateway_before_any_bot_and_in_an_older_format() {
+async fn a_node_is_ready_for_the_gateway_before_any_bot() {
     let consumers = format!("--bot-addr={}", free_address());
-    let nodes = Nodes::start(1, &["--format-max=7", &consumers]).await;
+    let nodes = Nodes::start(1, &[&consumers]).await;
     let ask = async |query: &str| {
         let url = format!("http://{}/ready{query}", nodes.addresses[0].http);
         let answer = reqwest::get(url).await.expect("it answers");

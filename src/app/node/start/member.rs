@@ -76,12 +76,17 @@ impl ClusterMember {
             // 3. Commit the node's start, once there is a leader.
             tokio::select! {
                 started = self.commit_start(&entry.config, cluster) => started,
-                () = say_no_leader(&entry.waiting, raft) => unreachable!("it goes on"),
+                () = say_waiting(&entry.waiting, raft, without_leader) => unreachable!("it goes on"),
             }
         };
         tokio::select! {
             started = starting => started?,
             () = self.ask_admission() => unreachable!("it goes on"),
+        }
+        // 4. All other parts of the node know only the formats of this release and the one before.
+        tokio::select! {
+            () = raft.reach_supported_format() => {}
+            () = say_waiting(&entry.waiting, raft, with_old_format) => unreachable!("it goes on"),
         }
         // The node is a member, so an earlier attempt to leave no longer matters.
         self.withdraw_departure();
@@ -256,14 +261,26 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// How often to check whether this node may run shards.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// While the node waits to start, publishes why nothing can be committed.
-async fn say_no_leader(waiting: &watch::Sender<Option<Waiting>>, raft: &RaftHandle) {
+/// While the node waits to start for longer than an election, publishes the reason.
+async fn say_waiting(
+    waiting: &watch::Sender<Option<Waiting>>,
+    raft: &RaftHandle,
+    reason: fn(&RaftHandle) -> Waiting,
+) {
     sleep(ELECTION_MAX).await;
-    warn!(reason = %without_leader(raft), "not started yet");
+    warn!(reason = %reason(raft), "not started yet");
     loop {
-        waiting.send_replace(Some(without_leader(raft)));
+        waiting.send_replace(Some(reason(raft)));
         sleep(LOOK_EVERY).await;
     }
+}
+
+/// What a member waits for while the cluster's format is too old.
+fn with_old_format(raft: &RaftHandle) -> Waiting {
+    if !raft.reaches_quorum() {
+        return without_leader(raft);
+    }
+    Waiting::OldFormat { format: raft.states().borrow().format() }
 }
 
 /// What a member waits for if no leader answers.

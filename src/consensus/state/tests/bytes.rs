@@ -38,7 +38,7 @@ fn a_format_that_is_not_read_stops_a_node_at_its_entry_and_so_does_a_state_writt
 
 #[test]
 fn a_state_with_a_format_that_does_not_exist_is_refused() {
-    for format in [0, Format::MIN.0 - 1, Format::MAX.0 + 1] {
+    for format in [0, Format::FIRST.0 - 1, Format::MAX.0 + 1] {
         let state = State { format: Format(format), ..State::default() };
         let bytes = apolo_base::codec::encode(Format::MAX.0, &state);
 
