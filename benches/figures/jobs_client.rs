@@ -56,7 +56,7 @@ impl JobsClient {
     pub(crate) fn start(raft: &RaftHandle, boot: BootEpoch, profile: Profile) -> Self {
         let lease = OwnLease::new(Clock::Boottime, Timing::of(profile));
         // This group has no leader's loop that would grant leases.
-        lease.lead_alone(u64::MAX);
+        lease.make_endless();
         let options = Options { raft: raft.clone(), boot, lease, clock: Arc::new(NoClock) };
         let (jobs, running) = Jobs::new(options, CancellationToken::new());
         tokio::spawn(running);

@@ -128,7 +128,6 @@ async fn start(seat: &Seat) -> Result<(RaftHandle, Kv, JobsClient), Failure> {
         transport: Some(transport.clone()),
         profile: seat.profile,
         standings: None,
-        on_vote: None,
     })
     .await?;
     for (node, address) in seat.members.iter().filter(|(node, _)| **node != seat.node) {

@@ -12,7 +12,6 @@
 //! | `lookup` | answers queries about any guild at any node |
 //! | `identify` | the identify rate limiter of the whole cluster |
 //! | `reshard` | the leader's comparison, pause and switch |
-//! | `leader_leases` | the leases that the leader grants below data format 10; idle from then on |
 
 #[doc(hidden)]
 pub mod agent;
@@ -25,7 +24,6 @@ pub mod control;
 pub mod held;
 #[doc(hidden)]
 pub mod identify;
-mod leader_leases;
 pub mod lookup;
 #[doc(hidden)]
 pub mod reshard;

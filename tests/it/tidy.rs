@@ -41,15 +41,11 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("standby", "model vital codec state guilds transport"),
     ("held", "model config gateway"),
     ("backlog", "model state gateway guilds bot held"),
-    ("leader_leases", "model state placement raft lease"),
-    (
-        "control",
-        "model vital codec state placement raft lease promises identify transport leader_leases",
-    ),
+    ("control", "model vital codec state placement raft lease promises identify transport"),
     (
         "agent",
         "model vital codec state placement raft ipc lookup kv jobs gateway guilds bot backlog \
-         standby lease promises transport leader_leases",
+         standby lease promises transport",
     ),
     ("timeline", "model state"),
     ("api", "model state jobs timeline"),

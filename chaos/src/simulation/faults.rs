@@ -478,15 +478,8 @@ fn choose_span() -> Duration {
     if rand::random() {
         return any_span(Duration::from_millis(100), SPAN_MAX);
     }
-    let Timing { ttl, renews_others, leader_owns, election, dead_leader, margin, .. } = Timing::LAN;
-    let spans = [
-        ttl,
-        ttl + margin,
-        ttl + leader_owns,
-        renews_others,
-        leader_owns,
-        election + dead_leader,
-        IDLE,
-    ];
+    let Timing { ttl, renew_within, election, dead_leader, margin, .. } = Timing::LAN;
+    let spans =
+        [ttl, ttl + margin, ttl + ttl / 2, renew_within, ttl / 2, election + dead_leader, IDLE];
     spans.choose(&mut rand::rng()).expect("there are some").mul_f64(rand::random_range(0.85..1.25))
 }

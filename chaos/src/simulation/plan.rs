@@ -18,13 +18,12 @@ use super::load::second_client::SecondClient;
 use super::scenarios::Scenario;
 use super::troubles::Trouble;
 
-pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
+pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 6] = [
     ("between the views of the state", PausePoint::BetweenStateViews),
     ("between members and leadership", PausePoint::BetweenMembersAndLeadership),
     ("the agent has read the state", PausePoint::AgentAfterState),
     ("the renewer has read the state", PausePoint::RenewerAfterState),
     ("the dispatcher has checked the lease", PausePoint::DispatcherAfterLease),
-    ("the lease server has read the clock", PausePoint::LeaseServerAfterClock),
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 

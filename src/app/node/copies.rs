@@ -398,7 +398,7 @@ mod tests {
         tokio::spawn(async move {
             for _ in 0..2 {
                 sleep(Duration::from_secs(9)).await;
-                renewed.grant_by_voters(renewed.clock().now());
+                renewed.grant(renewed.clock().now());
             }
         });
 

@@ -31,8 +31,6 @@ pub enum PausePoint {
     RenewerAfterState,
     /// The dispatcher of jobs has checked the lease, and has not read the state yet.
     DispatcherAfterLease,
-    /// The lease server has read the clock, and has not taken its lock yet.
-    LeaseServerAfterClock,
     /// The leader has decided to switch to the new shards, and has not proposed that yet.
     LeaderBeforeSwitch,
 }

@@ -1,7 +1,7 @@
 //! The clock that measures leases.
 //!
 //! It uses the machine's uptime, because `Instant` in std and tokio stops while the machine is suspended. With such a
-//! clock, a node would use its lease for longer than the leader allows.
+//! clock, a node would use its lease for longer than the voters allow.
 
 use std::{
     ops::{Add, Sub},
@@ -82,40 +82,6 @@ impl Clock {
     }
 }
 
-/// Converts instants to moments. An `Instant` stands still during a suspend, and a moment does not.
-#[derive(Clone, Copy, Debug)]
-pub struct Translation {
-    clock: Clock,
-    base: Instant,
-    /// How far the clock was ahead of the instants at the last call.
-    ahead: Moment,
-    /// Earlier instants can't be converted, because the machine may have been suspended since.
-    valid_from: Instant,
-}
-
-/// How much the difference between the two clocks may vary without a suspend.
-const JITTER: Duration = Duration::from_millis(2);
-
-impl Translation {
-    /// Converts instants from now on.
-    #[must_use]
-    pub fn new(clock: Clock) -> Self {
-        let base = Instant::now();
-        Self { clock, base, ahead: clock.now(), valid_from: base }
-    }
-
-    /// The moment of `past`, or `None` if the machine may have been suspended since.
-    pub fn moment(&mut self, past: Instant) -> Option<Moment> {
-        let now = Instant::now();
-        let ahead = self.clock.now() - now.duration_since(self.base);
-        if ahead.since(self.ahead) > JITTER {
-            self.valid_from = now;
-        }
-        self.ahead = ahead;
-        (past >= self.valid_from).then(|| ahead + past.duration_since(self.base))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,21 +92,5 @@ mod tests {
         let after = Clock::Boottime.now();
 
         assert!(after >= before && before > Moment::NEVER);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_instant_before_a_sleep_has_no_moment() {
-        let base = Instant::now();
-        let mut awake = Translation::new(Clock::Simulated(base));
-        let slept = Instant::now();
-        assert_eq!(awake.moment(slept), Some(Moment(nanos(SIMULATION_BEGINS))));
-
-        // The clock advances although no instant passes, as if the machine had been suspended.
-        awake.ahead = awake.ahead - Duration::from_secs(1);
-        tokio::time::advance(Duration::from_millis(1)).await;
-        assert_eq!(awake.moment(slept), None);
-
-        let later = Instant::now();
-        assert_eq!(awake.moment(later), Some(awake.clock.now()));
     }
 }

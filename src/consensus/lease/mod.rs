@@ -1,7 +1,6 @@
 //! Leases: a node's time-limited right to run shards.
 //!
-//! The voters grant them (`promises`), or below data format 10 the leader (`leader_leases`). Both extend the node's
-//! [`OwnLease`]. A sole member's lease never ends.
+//! The voters grant them (`promises`), which extends the node's [`OwnLease`]. A sole member's lease never ends.
 //!
 //! Each running shard has a [`Fence`], which closes when the lease ends. The fence is checked before each delivery, command,
 //! RESUME and IDENTIFY, so a node that wakes from a freeze does none of these. `agent/lapse.rs` then pauses the shard.
@@ -22,7 +21,7 @@ mod wire;
 #[cfg(any(test, feature = "testing"))]
 pub use wire::fuzz;
 
-pub use clock::{Clock, Moment, Translation};
+pub use clock::{Clock, Moment};
 pub use own_lease::{Fence, OwnLease};
 pub use timing::Timing;
-pub use wire::{LeaseAnswer, LeaseRefusal, LeaseRenewal, decode, encode};
+pub use wire::{NodeReports, decode, encode};

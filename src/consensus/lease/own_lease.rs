@@ -41,19 +41,11 @@ struct SharedLease {
     generation: AtomicU64,
     /// Whether the lease has ended for good.
     over: AtomicBool,
-    terms: Mutex<PromisedTerms>,
+    /// Locked during each change, so that no new lease begins before the fences of the old one are down.
+    change: Mutex<()>,
     ended: watch::Sender<u64>,
     /// Grows when a lease begins.
     begun: watch::Sender<u64>,
-}
-
-/// What this node has promised to other voters.
-#[derive(Debug, Default)]
-struct PromisedTerms {
-    /// The highest term it has voted in.
-    promised: u64,
-    /// Whether the lease comes from the voters. Then it does not depend on elections.
-    is_from_voters: bool,
 }
 
 impl OwnLease {
@@ -78,7 +70,7 @@ impl OwnLease {
             until: AtomicU64::new(Moment::NEVER.nanos()),
             generation: AtomicU64::new(0),
             over: AtomicBool::new(false),
-            terms: Mutex::default(),
+            change: Mutex::default(),
             ended: watch::Sender::new(0),
             begun: watch::Sender::new(0),
         }))
@@ -96,61 +88,28 @@ impl OwnLease {
         &self.0.timing
     }
 
-    /// Extends the lease: the leader of `term` has granted a renewal that was sent at `sent`, and the caller has
-    /// applied the log as far as the leader had. Changes nothing if this node has voted in a later term since, because
-    /// then there may be another leader.
-    pub fn grant(&self, term: u64, sent: Moment) {
-        let terms = self.terms();
-        if term >= terms.promised {
-            self.0.extend(sent + self.0.timing.ttl);
-        }
-    }
-
     /// Extends the lease: a quorum of the voters has promised it in answer to requests that were sent at `sent` or later.
-    pub fn grant_by_voters(&self, sent: Moment) {
-        let mut terms = self.terms();
-        terms.is_from_voters = true;
+    pub fn grant(&self, sent: Moment) {
+        let _change = self.change();
         self.0.extend(sent + self.0.timing.ttl);
     }
 
-    /// Extends the lease of a node that leads `term`: a quorum has acknowledged the heartbeats that it sent at `acked`.
-    pub fn lead(&self, term: u64, acked: Moment) {
-        let terms = self.terms();
-        if term >= terms.promised {
-            self.0.extend(acked + self.0.timing.leader_owns);
-        }
+    /// Makes the lease endless, because this node is the only member: no other node can own its shards.
+    pub fn make_endless(&self) {
+        self.grant(Moment::FOREVER);
     }
 
-    /// Makes the lease endless, because this node is the only voter: no other node can own its shards.
-    pub fn lead_alone(&self, term: u64) {
-        let terms = self.terms();
-        if term >= terms.promised && self.0.until() != Moment::FOREVER {
-            self.0.extend(Moment::FOREVER);
-        }
-    }
-
-    /// Ends an endless lease after a leader's usual time, because there are other voters, or are about to be.
-    pub fn lead_no_longer_alone(&self) {
-        if self.0.until() == Moment::FOREVER {
-            self.0.shorten(self.0.clock.now() + self.0.timing.leader_owns);
-        }
-    }
-
-    /// Notes that this node is about to vote in `term`, before it sends the vote. If it votes for itself, it may become
-    /// the leader. Its lease is then shortened to a leader's, since a later leader waits only for that.
-    pub fn promise(&self, term: u64, for_itself: bool) {
-        let mut terms = self.terms();
-        terms.promised = terms.promised.max(term);
-        if for_itself && !terms.is_from_voters && self.0.until() != Moment::FOREVER {
-            self.0.shorten(self.0.clock.now() + self.0.timing.leader_owns);
-        }
+    /// Gives an endless lease the usual length, because there are other members, or are about to be.
+    pub fn make_finite(&self) {
+        let _change = self.change();
+        self.0.until.fetch_min((self.0.clock.now() + self.0.timing.ttl).nanos(), SeqCst);
     }
 
     /// Ends the lease at once, because the leader says that this node has lost its shards. By the node's own clock, the
     /// lease may still be valid: a hypervisor can pause a machine together with its clock. Returns whether there was a
     /// lease. The next grant begins a new one.
     pub fn revoke(&self) -> bool {
-        let _terms = self.terms();
+        let _change = self.change();
         let before = self.0.until.swap(Moment::NEVER.nanos(), SeqCst);
         let held = before != Moment::NEVER.nanos();
         if held {
@@ -193,13 +152,12 @@ impl OwnLease {
 
     /// Brings the fences down if the lease has ended. Simulations call it, since they have no thread that does.
     pub fn look(&self) {
-        // No grant may begin a new lease before the fences of the old one are down.
-        let _terms = self.terms();
+        let _change = self.change();
         self.0.look();
     }
 
-    fn terms(&self) -> MutexGuard<'_, PromisedTerms> {
-        self.0.terms.lock().unpoisoned()
+    fn change(&self) -> MutexGuard<'_, ()> {
+        self.0.change.lock().unpoisoned()
     }
 }
 
@@ -216,19 +174,13 @@ impl SharedLease {
     fn extend(&self, until: Moment) {
         self.look();
         if until <= self.clock.now() {
-            // This moment has already passed. A leader without a quorum reports the same last heartbeats again and
-            // again.
+            // The answers have come too late.
             return;
         }
         let before = self.until.fetch_max(until.nanos(), SeqCst);
         if before == Moment::NEVER.nanos() {
             self.begun.send_modify(|count| *count += 1);
         }
-    }
-
-    fn shorten(&self, until: Moment) {
-        self.look();
-        self.until.fetch_min(until.nanos(), SeqCst);
     }
 
     fn look(&self) {
@@ -276,7 +228,7 @@ impl Default for Fence {
     fn default() -> Self {
         // This lease never ends, so any clock will do. Reading the boot time crashes under valgrind.
         let lease = OwnLease::unwatched(Clock::Simulated(tokio::time::Instant::now()), Timing::LAN);
-        lease.lead_alone(0);
+        lease.make_endless();
         lease.fence()
     }
 }
@@ -313,7 +265,7 @@ mod tests {
     }
 
     fn granted(lease: &OwnLease) {
-        lease.grant(1, lease.clock().now());
+        lease.grant(lease.clock().now());
     }
 
     #[tokio::test(start_paused = true)]
@@ -322,7 +274,7 @@ mod tests {
         let sent = lease.clock().now();
         advance(Duration::from_millis(1_500)).await;
 
-        lease.grant(1, sent);
+        lease.grant(sent);
 
         assert_eq!(lease.left(), Some(Duration::from_millis(500)));
         advance(Duration::from_millis(500)).await;
@@ -366,7 +318,7 @@ mod tests {
         advance(Timing::LAN.ttl).await;
         let (begun, ended) = (lease.begun(), lease.0.ended.subscribe());
 
-        lease.grant(1, sent);
+        lease.grant(sent);
         lease.look();
 
         assert!(!begun.has_changed().unwrap() && !ended.has_changed().unwrap());
@@ -387,38 +339,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_candidate_keeps_no_more_of_its_lease_than_a_leader_may_own() {
-        let lease = lease();
-        granted(&lease);
-
-        lease.promise(2, true);
-
-        assert_eq!(lease.left(), Some(Timing::LAN.leader_owns));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_grant_of_an_earlier_term_than_the_promised_one_is_worthless() {
-        let lease = lease();
-        lease.promise(2, false);
-
-        lease.grant(1, lease.clock().now());
-        assert!(!lease.holds());
-
-        lease.grant(2, lease.clock().now());
-        assert!(lease.holds());
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_sole_voter_needs_no_renewal_until_it_is_one_of_several() {
         let lease = lease();
-        lease.lead_alone(1);
+        lease.make_endless();
         advance(Duration::from_hours(1)).await;
         assert!(lease.holds());
         let fence = lease.fence();
 
-        lease.lead_no_longer_alone();
+        lease.make_finite();
         assert!(!fence.is_down());
-        advance(Timing::LAN.leader_owns).await;
+        advance(Timing::LAN.ttl).await;
 
         assert!(fence.is_down());
     }
@@ -439,7 +369,7 @@ mod tests {
     fn a_thread_brings_the_fence_down_even_if_it_is_never_checked() {
         let timing = Timing { ttl: Duration::from_millis(1_700), ..Timing::LAN };
         let lease = OwnLease::new(Clock::Boottime, timing);
-        lease.grant(1, lease.clock().now() - Duration::from_millis(1_650));
+        lease.grant(lease.clock().now() - Duration::from_millis(1_650));
         let fence = lease.fence();
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();

@@ -15,13 +15,9 @@ pub struct Timing {
     pub renew_every: Duration,
     /// How long a renewal may take. After that, a second connection is opened.
     pub renew_within: Duration,
-    /// How long after its last quorum-acknowledged heartbeats a leader may renew the leases of others.
-    pub renews_others: Duration,
-    /// How long after these heartbeats a leader may run shards itself.
-    pub leader_owns: Duration,
     /// How long a follower votes for no other node after it has heard from the leader.
     pub election: Duration,
-    /// How long a new leader waits before it takes the shards of a leader that was lost.
+    /// How long a new leader waits before it begins the loss of its silent predecessor.
     pub dead_leader: Duration,
     /// How far two machines' clocks may drift apart within a TTL, and how late a leader's loop may be.
     pub margin: Duration,
@@ -33,8 +29,6 @@ impl Timing {
         ttl: Duration::from_secs(2),
         renew_every: Duration::from_millis(250),
         renew_within: Duration::from_millis(400),
-        renews_others: Duration::from_millis(400),
-        leader_owns: Duration::from_secs(1),
         election: Profile::Lan.election(),
         dead_leader: Duration::from_millis(600),
         margin: Duration::from_millis(100),
@@ -45,8 +39,6 @@ impl Timing {
         ttl: Duration::from_millis(1_200),
         renew_every: Duration::from_millis(150),
         renew_within: Duration::from_millis(250),
-        renews_others: Duration::from_millis(240),
-        leader_owns: Duration::from_millis(600),
         election: Profile::Fast.election(),
         dead_leader: Duration::from_millis(400),
         margin: Duration::from_millis(100),
@@ -57,8 +49,6 @@ impl Timing {
         ttl: Duration::from_secs(6),
         renew_every: Duration::from_millis(500),
         renew_within: Duration::from_secs(1),
-        renews_others: Duration::from_millis(1_600),
-        leader_owns: Duration::from_secs(3),
         election: Profile::Wan.election(),
         dead_leader: Duration::from_millis(1_400),
         margin: Duration::from_millis(200),
@@ -76,13 +66,6 @@ impl Timing {
 
     /// Asserts the conditions that the protocol needs.
     pub fn check(&self) {
-        let votes_refused = self.election;
-        assert!(self.renews_others < votes_refused, "a grant ends before the next leader's term");
-        assert!(
-            votes_refused + self.dead_leader > self.leader_owns,
-            "a leader has stopped when the next one takes its shards"
-        );
-        assert!(self.ttl > self.leader_owns, "a lease outlasts a leader's own right");
         assert!(
             self.ttl > 2 * self.election + self.dead_leader,
             "a lease outlasts two elections: a change of the leader moves nobody's shards"
@@ -102,13 +85,6 @@ mod tests {
 
             timing.check();
             assert_eq!(timing.election, profile.election());
-        }
-    }
-
-    #[test]
-    fn a_new_leader_waits_for_the_old_leaders_lease_plus_the_margin_in_every_profile() {
-        for timing in Profile::ALL.map(Timing::of) {
-            assert!(timing.election + timing.dead_leader >= timing.leader_owns + timing.margin);
             assert!(timing.renew_within < timing.ttl);
         }
     }

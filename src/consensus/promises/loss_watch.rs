@@ -19,7 +19,6 @@ use super::{
 use crate::lease::Moment;
 use crate::raft::{Electorate, MembershipId};
 use crate::state::{NodeLoss, NodePresence, State};
-use apolo_base::model::Format;
 
 /// How often the leader looks and asks while a node is late: a fifth of the margin that is added to a lease.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -31,7 +30,7 @@ struct LossWatch<'a> {
     voter: &'a Voter,
     /// The committed membership under which the voters grant leases.
     membership: Option<MembershipId>,
-    /// When all leases from before that membership have ended.
+    /// When all leases from before that membership have ended, also those that the leader of an old format has granted.
     older_leases_end: Moment,
     suspicions: BTreeMap<NodeLoss, Suspicion>,
 }
@@ -49,7 +48,7 @@ impl Voter {
         let mut leadership = self.raft.leadership();
         loop {
             // A follower keeps track too, so that it need not wait after an election.
-            watch.follow_membership(&self.state());
+            watch.follow_membership();
             if self.raft.is_leader() {
                 watch.lead(verdicts).await;
                 verdicts.send_replace(Verdicts::new());
@@ -86,7 +85,7 @@ impl LossWatch<'_> {
                 self.note(exchange);
             }
             let state = own.state();
-            let Some(electorate) = self.follow_membership(&state) else { continue };
+            let Some(electorate) = self.follow_membership() else { continue };
             let due = self.judge(&state, &electorate);
             verdicts.send_if_modified(|known| std::mem::replace(known, due) != *known);
             if exchange.is_none() && !self.suspicions.is_empty() {
@@ -116,12 +115,9 @@ impl LossWatch<'_> {
         state.life(if lead.node == self.voter.raft.id() { lead.before? } else { lead.node })
     }
 
-    /// Returns the voters, if they grant the leases.
-    fn follow_membership(&mut self, state: &State) -> Option<Electorate> {
+    /// Returns the voters.
+    fn follow_membership(&mut self) -> Option<Electorate> {
         let Voter { raft, lease, .. } = self.voter;
-        if state.format() < Format::VOTER_LEASES {
-            return None;
-        }
         let electorate = raft.electorate()?;
         let committed = Some(electorate.id).filter(|id| id.index <= electorate.committed);
         if std::mem::replace(&mut self.membership, committed) != committed {

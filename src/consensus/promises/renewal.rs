@@ -59,7 +59,7 @@ impl Voter {
     async fn renew_with(&self, life: NodeLoss, electorate: &Electorate) -> RenewalEnd {
         let timing = self.lease.timing();
         if !electorate.is_alone {
-            self.lease.lead_no_longer_alone();
+            self.lease.make_finite();
         }
         let mut rounds = interval(timing.renew_every);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -93,9 +93,7 @@ impl Voter {
                 continue;
             };
             match answer {
-                Some(VoterAnswer::Promised) if electorate.is_alone => {
-                    self.lease.grant_by_voters(Moment::FOREVER)
-                }
+                Some(VoterAnswer::Promised) if electorate.is_alone => self.lease.make_endless(),
                 Some(VoterAnswer::Promised) => {
                     let latest = promises.entry(voter).or_insert(sent);
                     *latest = sent.max(*latest);
@@ -103,7 +101,7 @@ impl Voter {
                     if let Some(sent) = promised_by_quorum(&promises, electorate)
                         && self.state().may_have_lease(life.node)
                     {
-                        self.lease.grant_by_voters(sent);
+                        self.lease.grant(sent);
                     }
                 }
                 Some(VoterAnswer::Ended) => return RenewalEnd::LifeEnded,

@@ -5,7 +5,7 @@
 //! A request counts when it arrives, so a slow disk does not look like a dead leader.
 //!
 //! It promises that, outside a transfer, a node neither votes nor campaigns within [`Profile::election`] of a leader's
-//! request or of its own restart. The leader's leases of older formats depend on that.
+//! request or of its own restart.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -27,12 +27,10 @@ use super::{
     network::Candidacy,
     types::{Types, Vote, position},
 };
-use apolo_base::model::{Format, NodeId, Profile};
+use apolo_base::model::{NodeId, Profile};
 
-/// How many heartbeats a leader sends within [`Profile::election`] while it grants the leases, as in older formats.
-const GRANTING_HEARTBEATS: u32 = 5;
-
-/// Otherwise it sends two, and at least this often. So they share the packets of its renewals in each profile.
+/// A leader sends two heartbeats within [`Profile::election`], and at least this often. So they share the packets of its
+/// renewals in each profile.
 const HEARTBEAT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How often the pause between campaigns doubles while terms pass without a leader.
@@ -174,23 +172,16 @@ impl RaftHandle {
                 contact.campaigned = Some(now);
                 pause = random_pause();
             }
-            // A node that has voted for itself may lead at any moment.
-            let may_lead = saved.is_some_and(|it| it.leader_id.voted_for == self.node);
-            let look = if may_lead && self.states.borrow().format() < Format::VOTER_LEASES {
-                silence / GRANTING_HEARTBEATS
-            } else {
-                HEARTBEAT_PAUSE_MAX.min(silence / 2)
-            };
+            let look = HEARTBEAT_PAUSE_MAX.min(silence / 2);
             let wake = self.beat.next(look).min(contact.campaigns_at(pause));
             drop(contact);
             sleep_until(wake).await;
         }
     }
 
-    /// Whether there is no other member, and no lease depends on heartbeats.
+    /// Whether there is no other member.
     fn is_alone(&self) -> bool {
-        self.states.borrow().format() >= Format::VOTER_LEASES
-            && self.members.borrow().all().eq([self.node])
+        self.members.borrow().all().eq([self.node])
     }
 
     /// A leader that is cut off from its quorum falls silent, so that the nodes which still hear it may elect another.

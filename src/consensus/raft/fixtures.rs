@@ -27,7 +27,6 @@ pub(super) async fn start(
         recovered,
         transport: None,
         profile: Profile::Lan,
-        on_vote: None,
         standings: None,
     };
     RaftHandle::start(options).await.unwrap()
@@ -109,7 +108,6 @@ impl Cluster {
             recovered,
             transport: Some(transport.clone()),
             profile: Profile::Lan,
-            on_vote: None,
             standings: Some(standings.clone()),
         };
         let handle = RaftHandle::start(options).await.unwrap();

@@ -8,7 +8,7 @@ use std::{
 };
 
 use openraft::{
-    Instant as _, Raft,
+    Raft,
     async_runtime::watch::WatchReceiver as _,
     errors::{LinearizableReadError, RaftError},
     raft::ReadPolicy,
@@ -84,28 +84,6 @@ impl RaftHandle {
     /// Reads the log in memory. `None` if Raft has stopped.
     pub(super) fn with_log<T>(&self, read: impl FnOnce(&Tail) -> Option<T>) -> Option<T> {
         read(&self.log.upgrade()?.lock().unpoisoned())
-    }
-
-    /// When this leader sent the last heartbeat round that a quorum acknowledged, and whether it is the only voter.
-    ///
-    /// The leader's leases rest on this. There is no round once the log says that the voters grant them. So they all
-    /// end within a lease of the moment at which any node applies that entry.
-    #[must_use]
-    pub fn quorum(&self) -> AcknowledgedRound {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let alone = metrics.membership_config.membership().voter_ids().eq([self.node]);
-        let now = Instant::now();
-        // `elapsed` reads the clock after `now`, so the result is never later than the real time of the round.
-        let at = metrics.last_quorum_acked.map(|acked| now - acked.into_inner().elapsed());
-        let term = metrics.current_term;
-        drop(metrics);
-        let grants = self.with_log(|log| log.voter_leases).is_none()
-            && self.states.borrow().format() < Format::VOTER_LEASES;
-        if !grants {
-            return AcknowledgedRound { term, alone: false, at: None };
-        }
-        AcknowledgedRound { term, alone, at }
     }
 
     /// The voters and learners of the cluster.
@@ -310,15 +288,4 @@ impl RaftHandle {
             _ => Err(ProposeError::NotLeader { leader: None }),
         }
     }
-}
-
-/// The last heartbeat round of a leader that a quorum acknowledged.
-#[derive(Clone, Copy, Debug)]
-pub struct AcknowledgedRound {
-    /// The term of this node.
-    pub term: u64,
-    /// Whether this node is the only voter.
-    pub alone: bool,
-    /// When the round was sent.
-    pub at: Option<Instant>,
 }

@@ -17,21 +17,14 @@ use openraft::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::{
-    state::Command,
-    store::{Backend, LogPosition, Recovered, StoreWrite},
-};
+use crate::store::{Backend, LogPosition, Recovered, StoreWrite};
 use apolo_base::hooks::{PlantedFault, is_planted};
-use apolo_base::{
-    codec::CodecError,
-    model::{Format, NodeId},
-};
+use apolo_base::{codec::CodecError, model::NodeId};
 
 use super::{
     codec::{decode_entry, decode_vote, encode_entry, encode_vote},
     durable::Appends,
-    start::OnVote,
-    types::{Entry, LogId, Proposal, Types, Vote, log_id, position},
+    types::{Entry, LogId, Types, Vote, log_id, position},
 };
 use apolo_base::model::Unpoisoned as _;
 
@@ -39,7 +32,6 @@ use apolo_base::model::Unpoisoned as _;
 #[derive(Clone)]
 pub(super) struct RaftLog {
     node: NodeId,
-    on_vote: Option<OnVote>,
     store: Arc<dyn Backend>,
     tail: Arc<Mutex<Tail>>,
     /// The bytes that were appended since this was last set to 0.
@@ -77,28 +69,19 @@ pub(super) struct Tail {
     vote: Option<Vote>,
     /// The last of the entries that is a membership.
     pub(super) membership: Option<LogId>,
-    /// The last of the entries that lets the voters grant the leases.
-    pub(super) voter_leases: Option<LogId>,
 }
 
 impl Tail {
     fn push(&mut self, held: HeldEntry) {
         let id = held.entry.log_id;
-        match &held.entry.payload {
-            EntryPayload::Membership(_) => self.membership = Some(id),
-            EntryPayload::Normal(Proposal(Command::RaiseFormat(format)))
-                if *format >= Format::VOTER_LEASES =>
-            {
-                self.voter_leases = Some(id);
-            }
-            _ => {}
+        if let EntryPayload::Membership(_) = held.entry.payload {
+            self.membership = Some(id);
         }
         self.entries.insert(id.index, held);
     }
 
     fn keep(&mut self, indexes: impl RangeBounds<u64>) {
         self.membership = None;
-        self.voter_leases = None;
         for (index, held) in std::mem::take(&mut self.entries) {
             if indexes.contains(&index) {
                 self.push(held);
@@ -138,7 +121,6 @@ impl RaftLog {
         store: Arc<dyn Backend>,
         recovered: Recovered,
         node: NodeId,
-        on_vote: Option<OnVote>,
     ) -> Result<Self, CodecError> {
         let snapshot = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.last);
         let mut behind = 0;
@@ -164,7 +146,7 @@ impl RaftLog {
         tail.keep(..);
         let appended = watch::Sender::new(behind);
         let tail = Arc::new(Mutex::new(tail));
-        Ok(Self { node, on_vote, store, tail, appended, appends: Appends::default() })
+        Ok(Self { node, store, tail, appended, appends: Appends::default() })
     }
 
     /// A view of the log in memory that does not keep the store open.
@@ -257,9 +239,6 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        if let Some(on_vote) = &self.on_vote {
-            on_vote(vote.leader_id.term, vote.leader_id.voted_for == self.node);
-        }
         let write = StoreWrite::Vote(encode_vote(vote));
         if is_planted(PlantedFault::EarlyVote) {
             self.eventually(write);

@@ -50,7 +50,7 @@ pub use network::fuzz;
 
 pub use beat::Beat;
 pub use error::{FormError, ProposeError, RaftStartError};
-pub use handle::{AcknowledgedRound, RaftHandle};
+pub use handle::RaftHandle;
 pub use leadership::{Leadership, RaftFailure};
 pub use members::{ChangeError, ClusterMembers};
 pub(crate) use members::{Electorate, MembershipId};
@@ -58,4 +58,4 @@ pub use proposer::Proposer;
 pub use reach::VoterReach;
 pub use recover::{RecoverError, Recovery, stored_state};
 pub use standing::LogStandings;
-pub use start::{OnVote, RaftOptions};
+pub use start::RaftOptions;

@@ -45,9 +45,6 @@ const SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
 /// was away only briefly gets these entries instead of the whole state. At 450 entries a second, this lasts for 9 s.
 const KEPT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Called before this node votes. The arguments are the term, and whether the node votes for itself.
-pub type OnVote = Arc<dyn Fn(u64, bool) + Send + Sync>;
-
 /// The settings of a Raft node.
 pub struct RaftOptions {
     /// The id of this node. It belongs to one data directory and is never used again.
@@ -60,8 +57,6 @@ pub struct RaftOptions {
     pub transport: Option<Transport>,
     /// Which timings to use.
     pub profile: Profile,
-    /// Called before each vote.
-    pub on_vote: Option<OnVote>,
     /// Exchanges log positions with the peers through the transport.
     pub standings: Option<Arc<LogStandings>>,
 }
@@ -76,20 +71,19 @@ impl RaftHandle {
     /// Starts Raft on the content of the store, and serves the other nodes.
     ///
     /// A sole voter starts an election immediately, because it can't disturb anyone. Another voter that has voted
-    /// before waits for [`Profile::election`] before it votes or starts an election. Before the restart it may
-    /// have acknowledged a leader, which relies on its silence for that long.
+    /// before waits for [`Profile::election`] before it votes or starts an election. A leader that
+    /// still runs reaches it in that time.
     ///
     /// # Errors
     ///
     /// [`RaftStartError`].
     pub async fn start(options: RaftOptions) -> Result<Self, RaftStartError> {
-        let RaftOptions { node, store, mut recovered, transport, profile, on_vote, standings } =
-            options;
+        let RaftOptions { node, store, mut recovered, transport, profile, standings } = options;
         // 1. Restore the state and the log.
         let has_voted = recovered.vote.is_some();
         let machine = Machine::new(store.clone(), &mut recovered)?;
         let forgotten = Arc::new(forgotten(&recovered).map_err(io::Error::from)?);
-        let log = RaftLog::new(store.clone(), recovered, node, on_vote).map_err(io::Error::from)?;
+        let log = RaftLog::new(store.clone(), recovered, node).map_err(io::Error::from)?;
         let (appended, reading, kept) = (log.appended(), log.reading(), log.reading());
         let (states, cluster, appends) = (machine.states(), machine.cluster(), log.appends.clone());
         // 2. Start openraft, and let the transport report this node's log position.

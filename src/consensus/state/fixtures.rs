@@ -137,7 +137,7 @@ pub(super) fn cluster() -> ClusterId {
     ClusterId(Uuid::from_u128(1))
 }
 
-pub(super) fn cluster_config(shards: u32) -> ClusterConfig {
+pub(crate) fn cluster_config(shards: u32) -> ClusterConfig {
     let total = ShardTotal::new(shards).expect("a valid total");
     ClusterConfig { application: ApplicationId(42), total, intents: 1 }
 }

@@ -52,9 +52,8 @@ impl State {
         Outcome::Applied
     }
 
-    /// Records that the leader is handing over its leadership. The next leader then has no known predecessor, and waits
-    /// for a whole lease before it takes any node's shards. This is necessary because the old leader may still run
-    /// shards for a while.
+    /// Records that the leader is handing over its leadership. The next leader then has no known predecessor, whose
+    /// silence it would count from before its election.
     pub(super) fn yield_lead(&mut self, node: NodeId, term: u64) -> Outcome {
         if self.lead.take_if(|lead| (lead.node, lead.term) == (node, term)).is_some() {
             Outcome::Applied

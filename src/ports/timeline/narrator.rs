@@ -19,12 +19,8 @@ pub struct Narrator {
     /// Shards without an owner, and their last owners.
     orphans: BTreeMap<ShardId, NodeId>,
     spans: OpenSpans,
-    /// How long a follower has been silent when it is declared lost.
+    /// How long a node has been silent when it is declared lost.
     lost_after: Duration,
-    /// How long a leader has been silent when another one is elected.
-    replaced_after: Duration,
-    /// The leader before the current one, and when it was replaced.
-    former_leader: Option<(NodeId, Instant)>,
 }
 
 impl Narrator {
@@ -36,16 +32,13 @@ impl Narrator {
             orphans: BTreeMap::new(),
             spans: OpenSpans::default(),
             lost_after: Duration::ZERO,
-            replaced_after: Duration::ZERO,
-            former_leader: None,
         }
     }
 
-    /// Sets how long a follower is silent before it is declared lost, and a leader before it is replaced. Only the
-    /// leader hears every node, so the others derive a node's last sign of life from these times.
-    pub const fn with_silences(mut self, lost_after: Duration, replaced_after: Duration) -> Self {
+    /// Sets how long a node is silent before it is declared lost. Only the voters hear every node, so a node's last sign of
+    /// life is derived from this time.
+    pub const fn with_silence(mut self, lost_after: Duration) -> Self {
         self.lost_after = lost_after;
-        self.replaced_after = replaced_after;
         self
     }
 
@@ -53,14 +46,8 @@ impl Narrator {
     pub fn observe(&mut self, state: &Arc<State>, now: Instant) -> Vec<Fact> {
         let before = std::mem::replace(&mut self.before, Arc::clone(state));
         let mut facts = diff::of_the_cluster(&before, state);
-        let leader = |state: &State| state.lead().map(|lead| lead.node);
-        if let Some(former) = leader(&before).filter(|node| Some(*node) != leader(state)) {
-            // With leases from the voters, a leader is lost like any other node.
-            self.former_leader =
-                (state.format() < apolo_base::model::Format::VOTER_LEASES).then_some((former, now));
-        }
         for id in newly_lost(&before, state) {
-            let silence = self.silence(&before, id, now);
+            let silence = self.silence(&before, id);
             self.spans.lose(&before, id, silence, now);
         }
         let moves = self.join(diff::moves(&before, state));
@@ -75,17 +62,12 @@ impl Narrator {
     }
 
     /// How long a node has been silent that is declared lost now.
-    fn silence(&self, before: &State, node: NodeId, now: Instant) -> Duration {
+    fn silence(&self, before: &State, node: NodeId) -> Duration {
         // A node that stops says so itself.
         if before.nodes().get(&node).is_some_and(|it| matches!(it.drain, Drain::Stopping { .. })) {
             return Duration::ZERO;
         }
-        let replaced = self.former_leader.filter(|(former, _)| *former == node);
-        // A former leader that has outlasted a lease has been a follower since.
-        let since = replaced
-            .map(|(_, at)| now.saturating_duration_since(at))
-            .filter(|since| *since < self.lost_after);
-        since.map_or(self.lost_after, |since| since + self.replaced_after)
+        self.lost_after
     }
 
     /// Combines the two moves of a shard that had no owner for a while: from its last owner to the new one.

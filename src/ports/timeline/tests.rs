@@ -116,7 +116,7 @@ fn a_failover_is_told_in_four_lines_with_its_duration() {
 fn a_failover_counts_from_the_last_sign_of_life() {
     let mut story = Story::begun(1);
     let narrator = Narrator::new(Arc::new(story.state.clone()));
-    story.narrator = narrator.with_silences(Duration::from_millis(2_100), Duration::from_secs(1));
+    story.narrator = narrator.with_silence(Duration::from_millis(2_100));
     let moves = vec![story.step(0, TWO)];
     story.lose(ONE, moves);
     story.told();

@@ -66,7 +66,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backlog::Backlogs;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
-use crate::leader_leases::renew_with_leader;
 use crate::lookup::GuildLookup;
 use apolo_base::hooks::{PausePoint, pause};
 use apolo_base::log::{info, warn};
@@ -278,10 +277,7 @@ impl Agent {
             published: Arc::clone(&self.reports_published),
         };
         async move {
-            let (raft, lease) = (&voter.raft, &voter.lease);
-            let send = |leadership| sender.send(leadership, lease.timing().renew_within);
-            renew_with_leader(raft, lease, &sender.published, send).await;
-            tokio::join!(voter.renew(), sender.run(raft, lease.timing()));
+            tokio::join!(voter.renew(), sender.run(&voter.raft, voter.lease.timing()));
         }
     }
 

@@ -43,7 +43,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shard_starts_only_under_its_latest_epoch() {
         let (lease, (state, epoch)) = (lease(), state());
-        lease.grant(1, lease.clock().now());
+        lease.grant(lease.clock().now());
         let starts = |epoch| fence_of_owner(&lease, || Arc::new(state.clone()), SHARD, epoch);
 
         assert!(!starts(epoch).unwrap().is_down());
@@ -55,11 +55,11 @@ mod tests {
         for had_lease in [false, true] {
             let (lease, (state, epoch)) = (lease(), state());
             if had_lease {
-                lease.grant(1, lease.clock().now());
+                lease.grant(lease.clock().now());
             }
             let overtaken = || {
                 lease.revoke();
-                lease.grant(2, lease.clock().now());
+                lease.grant(lease.clock().now());
                 Arc::new(state)
             };
 

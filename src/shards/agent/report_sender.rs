@@ -2,20 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::timeout,
 };
 
-use apolo_base::model::{BootEpoch, NodeId};
-use apolo_consensus::lease::{self, LeaseAnswer, LeaseRenewal, Timing};
+use apolo_base::log::debug;
+use apolo_base::model::BootEpoch;
+use apolo_consensus::lease::{self, NodeReports, Timing};
 use apolo_consensus::raft::{Leadership, RaftHandle};
 use apolo_consensus::state::ShardReport;
 use apolo_consensus::transport::{Protocol, Transport};
-
-/// Operators filter by this target.
-const TARGET: &str = "apolo::agent::lease_renewer";
 
 /// The most reports in one message. Each has up to 48 bytes, so a message stays below a tenth of a frame.
 pub(super) const REPORTS_MAX: usize = 2_048;
@@ -45,9 +42,7 @@ impl ReportSender {
                 if !has_reports {
                     return self.published.notified().await;
                 }
-                if let Some(sending) = self.send(seen, timing.ttl) {
-                    sending.await;
-                }
+                self.send(seen, timing.ttl).await;
                 // The agent publishes its reports again sooner than this, until they are committed.
                 let _ = timeout(timing.renew_within, self.published.notified()).await;
             };
@@ -58,39 +53,21 @@ impl ReportSender {
         }
     }
 
-    /// Sends the reports once. Unless this node leads, the result ends with the leader and its answer.
-    pub(super) fn send(
-        &self,
-        leadership: Leadership,
-        within: Duration,
-    ) -> Option<BoxFuture<'static, (NodeId, Option<LeaseAnswer>)>> {
+    /// Sends the reports once.
+    async fn send(&self, leadership: Leadership, within: Duration) {
         let reports = Arc::clone(&self.reports.borrow());
-        let leader = match leadership {
-            Leadership::Following { leader } => leader?,
-            Leadership::Leading { .. } => {
-                if !reports.is_empty() {
-                    // If the loop is busy, this can be skipped: the next reports contain these.
-                    let _ = self.local.try_send(reports.as_ref().clone());
-                }
-                return None;
-            }
+        let Leadership::Following { leader } = leadership else {
+            // If the loop is busy, this can be skipped: the next reports contain these.
+            let _ = self.local.try_send(reports.as_ref().clone());
+            return;
         };
-        let transport = self.transport.clone()?;
+        let (Some(leader), Some(transport)) = (leader, &self.transport) else { return };
         let reports = reports.iter().take(REPORTS_MAX).copied().collect();
-        let request = lease::encode(&LeaseRenewal { boot: self.boot, reports });
-        let asked = async move {
-            let asked = transport.request(leader, Protocol::Lease, &request, within);
-            let answer = match asked.await {
-                Ok(bytes) => lease::decode::<LeaseAnswer>(&bytes).ok(),
-                Err(error) => {
-                    tracing::debug!(target: TARGET, %leader, %error, "the lease was not renewed");
-                    // The connection may be broken, and a new one may work.
-                    transport.refresh(leader);
-                    None
-                }
-            };
-            (leader, answer)
-        };
-        Some(asked.boxed())
+        let request = lease::encode(&NodeReports { boot: self.boot, reports });
+        if let Err(error) = transport.request(leader, Protocol::Lease, &request, within).await {
+            debug!(%leader, %error, "the leader did not take the reports");
+            // The connection may be broken, and a new one may work.
+            transport.refresh(leader);
+        }
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{LeaderLoop, transfer::transfer};
 use apolo_base::log::{debug, info, warn};
-use apolo_base::model::{Format, whole_millis};
+use apolo_base::model::whole_millis;
 use apolo_consensus::placement;
 use apolo_consensus::promises::Verdict;
 use apolo_consensus::raft::Proposer;
@@ -20,20 +20,12 @@ use apolo_consensus::state::{Command, NodeLoss, NodePresence, State};
 const YIELDS_EVERY: Duration = Duration::from_secs(60);
 
 impl LeaderLoop {
-    pub(super) async fn follow_leases(
+    /// Carries out one verdict of the voters. The next may have changed by the time that this one is committed.
+    pub(super) async fn carry_out_verdict(
         &mut self,
         proposer: &Proposer,
         state: &State,
     ) -> Result<(), ()> {
-        if state.format() < Format::VOTER_LEASES {
-            let reports_of = |node| self.reports.of(state, node);
-            return self.leader_leases.follow(proposer, state, reports_of).await;
-        }
-        self.carry_out_verdict(proposer, state).await
-    }
-
-    /// Carries out one verdict of the voters. The next may have changed by the time that this one is committed.
-    async fn carry_out_verdict(&mut self, proposer: &Proposer, state: &State) -> Result<(), ()> {
         let is_open = |(life, verdict): &(NodeLoss, Verdict)| {
             state.life(life.node) == Some(*life)
                 && match verdict {
@@ -51,9 +43,7 @@ impl LeaderLoop {
             {
                 warn!(%node, "the link to the node is down; a voter that reaches it takes the leadership");
                 self.yielded = Some(Instant::now());
-                if let Err(refusal) =
-                    transfer(&self.leader_leases, proposer, state, Some(voter)).await
-                {
+                if let Err(refusal) = transfer(proposer, state, Some(voter)).await {
                     warn!(?refusal, "could not transfer the leadership");
                 }
                 return Err(());

@@ -74,7 +74,7 @@ impl MembershipChanges {
         let (raft, proposer) = (self.raft.clone(), proposer.clone());
         if matches!(&change, MembershipChange::Voters(voters) if voters.len() > 1) {
             // A sole voter may run shards without a time limit. The limit must apply before there is a second voter.
-            self.lease.lead_no_longer_alone();
+            self.lease.make_finite();
         }
         self.changing = Some(tokio::spawn(async move {
             let changed = match &change {

@@ -8,12 +8,12 @@
 //! reports of a lost node are committed together with its loss. It does not run shards; `agent` does.
 //!
 //! ```text
-//!  reports of all nodes ─▶ ReportReceiver ──────▶ LeaderLoop ─▶ Proposer ─▶ the log
+//!  reports of all nodes ─▶ report_receiver ─────▶ LeaderLoop ─▶ Proposer ─▶ the log
 //!  shards that want to identify ─▶ PermitServer ───▲ ▲
 //!  admin requests ─▶ AdminServer ────────────────────┘
 //! ```
 //!
-//! The calls in a failover: `follow_leases` commits the loss of a node whose lease has expired. The same entry gives
+//! The calls in a failover: `carry_out_verdict` commits the loss of a node whose lease has expired. The same entry gives
 //! its shards to others. `bot_copies` places the copies of the bot, in a task of its own.
 
 mod admin_request;
@@ -47,9 +47,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
-use crate::leader_leases::LeaderLeases;
 use apolo_base::log::{debug, info};
-use apolo_base::model::{Format, NodeId, ShardStatus};
+use apolo_base::model::{NodeId, ShardStatus};
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::placement::{self, GatewayReach, NodeGroups};
 use apolo_consensus::promises::{Verdicts, Voter};
@@ -61,7 +60,6 @@ use admin_server::PendingRequest;
 use first_shards::FirstShards;
 use handoffs::Handoffs;
 use membership::MembershipChanges;
-use report_receiver::ReportReceiver;
 use reports::PendingReports;
 
 /// How many batches of reports may wait for the loop: a few from each of a hundred nodes. If there are more, they are
@@ -93,7 +91,6 @@ pub struct LeaderLoop {
     yielded: Option<Instant>,
     /// The term in which this node leads, once it has committed that.
     term: Option<u64>,
-    leader_leases: LeaderLeases,
     permit_issuer: PermitIssuer,
     inbox: mpsc::Receiver<Vec<ShardReport>>,
     admin: mpsc::Receiver<PendingRequest>,
@@ -136,11 +133,9 @@ impl LeaderLoop {
             (voter.raft.clone(), voter.lease.clone(), voter.transport.as_ref());
         let (permits, asks) = LocalPermits::new();
         let (reports, inbox) = mpsc::channel(REPORTS_MAX);
-        let leader_leases = LeaderLeases::new(raft.clone(), lease.clone());
         let (admin, asked) = AdminServer::new(raft.clone(), transport.cloned());
         if let Some(transport) = transport {
-            let (reports, leader_leases) = (reports.clone(), leader_leases.clone());
-            ReportReceiver { raft: raft.clone(), reports, leader_leases }.serve(transport);
+            report_receiver::serve(transport, reports.clone());
             PermitServer::new(raft.clone(), permits.clone()).serve(transport);
             admin.serve(transport);
         }
@@ -155,7 +150,6 @@ impl LeaderLoop {
             verdicts: watch::Sender::default(),
             yielded: None,
             term: None,
-            leader_leases,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
             membership: MembershipChanges::new(raft.clone(), lease.clone(), options.voters),
             raft,
@@ -177,7 +171,7 @@ impl LeaderLoop {
         self.reach.clone()
     }
 
-    /// Runs until `stop`. After that, this node renews no leases.
+    /// Runs until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
         let (voter, verdicts) = (self.voter.clone(), self.verdicts.clone());
         tokio::select! {
@@ -186,7 +180,6 @@ impl LeaderLoop {
             () = voter.watch_losses(&verdicts) => {}
             () = self.run_rounds() => {}
         }
-        self.leader_leases.end_term();
     }
 
     async fn run_rounds(&mut self) {
@@ -207,7 +200,6 @@ impl LeaderLoop {
             if leads != leading {
                 leading = leads;
                 self.term = None;
-                self.leader_leases.end_term();
             }
 
             // 2. Decide and propose, if it does.
@@ -233,7 +225,6 @@ impl LeaderLoop {
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some(reports) = self.inbox.recv() => self.reports.add(reports),
                 Some(asked) = self.admin.recv() => self.handle_admin_request(asked).await,
-                () = self.leader_leases.back() => {}
                 _ = verdicts.changed() => {}
                 _ = reach.changed() => {}
                 news = self.permit_issuer.news() => match news {
@@ -248,8 +239,7 @@ impl LeaderLoop {
 
     /// When a leader looks again if nothing changes.
     fn next_look(&self, state: &State, now: Instant) -> Instant {
-        let is_calm = state.format() >= Format::VOTER_LEASES
-            && self.reach.borrow().lost.is_empty()
+        let is_calm = self.reach.borrow().lost.is_empty()
             && state.shards().values().all(|shard| shard.health().status == ShardStatus::Ready)
             && !state.shards().is_empty();
         let soon = now + LOOK_EVERY;
@@ -262,16 +252,13 @@ impl LeaderLoop {
     async fn lead(&mut self, term: u64, state: &State) -> Result<(), ()> {
         let proposer = Proposer::new(self.raft.clone(), term);
         // 1. Commit that this node leads in this term, so that the next leader knows its predecessor.
-        let Some(lead) = state.lead().filter(|it| (it.node, it.term) == (self.me, term)) else {
+        if state.lead().is_none_or(|lead| lead.node != self.me || lead.term != term) {
             self.reports.clear();
             return proposer.propose(Command::Lead { node: self.me, term }).await.map(drop);
-        };
+        }
 
         // 2. Begin the term.
         if self.term.replace(term).is_none() {
-            if state.format() < Format::VOTER_LEASES {
-                self.leader_leases.begin_term(term, lead.before);
-            }
             self.permit_issuer.begin_term();
             self.membership.begin_term();
             self.first_shards = FirstShards::default();
@@ -280,7 +267,7 @@ impl LeaderLoop {
         }
 
         // 3. Take the shards of lost nodes, and take back nodes that renew again.
-        self.follow_leases(&proposer, state).await?;
+        self.carry_out_verdict(&proposer, state).await?;
 
         // 4. Assign shards that have no owner.
         let now = self.lease.clock().now();
@@ -322,9 +309,7 @@ impl LeaderLoop {
         self.membership.finish_change().await;
         let state = Arc::clone(&self.raft.states().borrow());
         let done = match request {
-            AdminRequest::TransferLeader { to } => {
-                transfer::transfer(&self.leader_leases, &proposer, &state, to).await
-            }
+            AdminRequest::TransferLeader { to } => transfer::transfer(&proposer, &state, to).await,
             AdminRequest::Remove(node) => {
                 removal::remove(&proposer, &state, node, self.membership.wanted()).await
             }
@@ -354,9 +339,11 @@ mod tests {
     async fn a_node_that_was_lost_is_present_again_once_it_leads() {
         let cluster = Cluster::formed(1, 1).await;
         let raft = cluster.leader().await;
+        raft.reach_supported_format().await;
         let (node, boot) = (raft.id(), BootEpoch(1));
         let loss = NodeLoss { node, boot, losses: 0 };
         raft.propose(Command::StartNode { node, name: "a".to_owned(), boot }).await.unwrap();
+        raft.propose(Command::BeginLoss(loss)).await.unwrap();
         raft.propose(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() })
             .await
             .unwrap();

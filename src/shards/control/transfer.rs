@@ -1,15 +1,13 @@
-//! Transfers the leadership while shards run. The leader first commits that it yields, and then stops renewing leases.
+//! Transfers the leadership while shards run.
 //!
-//! A leader that was elected takes over its predecessor's shards early, because the voters have waited until the
-//! predecessor could no longer run them. In a transfer, the voters do not wait. So the old leader commits `YieldLead`.
-//! Its successor has applied this entry, and waits a whole lease before it takes the old leader's shards, as for any
-//! other node.
+//! A leader that was elected suspects its predecessor early, because the election has shown that one's silence. A
+//! transfer shows nothing of the kind. So the old leader commits `YieldLead`, and its successor treats it like any other
+//! node.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::leader_leases::LeaderLeases;
 use apolo_base::log::{info, warn};
 use apolo_base::model::NodeId;
 use apolo_consensus::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
@@ -81,7 +79,6 @@ impl SuccessorChoice<'_> {
 
 /// Transfers the leadership, which this node has in the proposer's term. Returns when another node leads.
 pub(super) async fn transfer(
-    leader_leases: &LeaderLeases,
     proposer: &Proposer,
     state: &State,
     requested: Option<NodeId>,
@@ -102,8 +99,7 @@ pub(super) async fn transfer(
     if !caught_up(raft, to).await {
         return Err(failed("the node did not catch up in time"));
     }
-    // 4. Stop renewing leases, and hand over.
-    leader_leases.begin_transfer();
+    // 4. Hand over.
     hand_over(raft, state, to).await
 }
 

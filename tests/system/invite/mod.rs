@@ -41,7 +41,6 @@ impl Member {
             recovered: Recovered::default(),
             transport: Some(transport.clone()),
             profile: apolo::model::Profile::Lan,
-            on_vote: None,
             standings: None,
         };
         let raft = RaftHandle::start(options).await.expect("it starts");

@@ -23,8 +23,7 @@ pub(in crate::app::node) async fn record_timeline(
     let first = Arc::clone(&states.borrow_and_update());
     // A follower keeps its vote for one election timeout, and then waits for about another.
     let timing = Timing::of(profile);
-    let mut narrator =
-        Narrator::new(first).with_silences(timing.ttl + timing.margin, 2 * timing.election);
+    let mut narrator = Narrator::new(first).with_silence(timing.ttl + timing.margin);
     loop {
         let changed = stop.run_until_cancelled(states.changed()).await;
         if !matches!(changed, Some(Ok(()))) {

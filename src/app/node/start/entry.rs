@@ -278,14 +278,12 @@ impl NodeEntry {
         }
         // 2. Start Raft.
         let lease = self.host.lease(Timing::of(self.config.profile));
-        let promised = lease.clone();
         let raft = RaftHandle::start(raft::RaftOptions {
             node: me,
             store: Arc::clone(&store),
             recovered,
             transport: Some(transport.clone()),
             profile: self.config.profile,
-            on_vote: Some(Arc::new(move |term, own| promised.promise(term, own))),
             standings: Some(standings.clone()),
         })
         .await?;

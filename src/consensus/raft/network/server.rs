@@ -288,7 +288,6 @@ mod tests {
             recovered: Recovered::default(),
             transport: None,
             profile: Profile::Lan,
-            on_vote: None,
             standings: None,
         };
         let handle = RaftHandle::start(options).await.unwrap();

@@ -374,26 +374,3 @@ async fn recovery_refuses_a_sole_voter_and_a_node_that_never_was_a_member() {
     assert!(matches!(cluster.recover(NodeId(1)).await, Err(RecoverError::Alone)));
     assert!(matches!(cluster.recover(NodeId(2)).await, Err(RecoverError::Nothing)));
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_vote_is_reported_to_the_callback_before_it_is_given() {
-    let votes = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let told = Arc::clone(&votes);
-    let memory = MemoryStore::default();
-    let handle = RaftHandle::start(RaftOptions {
-        node: NodeId(1),
-        store: Arc::new(memory.clone()),
-        recovered: Recovered::default(),
-        transport: None,
-        profile: Profile::Lan,
-        on_vote: Some(Arc::new(move |term, own| told.lock().unwrap().push((term, own)))),
-        standings: None,
-    })
-    .await
-    .unwrap();
-
-    form(&handle).await;
-
-    let term = until_leading(&handle).await;
-    assert!(votes.lock().unwrap().contains(&(term, true)));
-}

@@ -54,7 +54,7 @@ impl JobCluster {
         leader.propose(start_node(NODE)).await.unwrap();
         let clock = Arc::new(ManualClock::default());
         let lease = OwnLease::new(Clock::Boottime, Timing::LAN);
-        lease.lead_alone(1);
+        lease.make_endless();
         let start = |raft: &RaftHandle| {
             let options = Options {
                 raft: raft.clone(),
@@ -172,7 +172,7 @@ async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
 
         timeout(PATIENCE, assigned.cancelled.cancelled()).await.expect("it is cancelled");
         jobs.end(assigned.id, assigned.run, JobEnd::new(RunEnd::Done)).await.unwrap();
-        nodes.lease.lead_alone(1);
+        nodes.lease.make_endless();
     }
 }
 
@@ -191,7 +191,7 @@ async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
     });
 
     nodes.lease.revoke();
-    nodes.lease.lead_alone(1);
+    nodes.lease.make_endless();
     let kv = Kv::stopped(jobs.states.clone());
     worker::handle(assigned, Worker::default(), handler, jobs.clone(), kv).await;
 

@@ -24,7 +24,7 @@ struct LeasedShard {
 impl LeasedShard {
     fn start(backlog: Option<BacklogFeed>) -> Self {
         let lease = OwnLease::new(Clock::Simulated(Instant::now()), Timing::LAN);
-        lease.lead_alone(1);
+        lease.make_endless();
         let (told, inbox) = mpsc::unbounded_channel();
         let bot = ClosureBot::default().on_event(move |context, _| {
             let got = (context.sequence().0, context.redelivered());
@@ -83,7 +83,7 @@ async fn events_wait_for_the_next_lease_and_only_an_interrupted_one_comes_again(
     shard.lease.revoke();
     shard.event(5, 2);
     assert!(timeout(DEADLINE, shard.inbox.0.recv()).await.is_err(), "delivered without a lease");
-    shard.lease.lead_alone(2);
+    shard.lease.make_endless();
 
     for expected in [(HANGING, true), (3, false), (5, false)] {
         assert_eq!(shard.inbox.next().await, expected);
@@ -100,7 +100,7 @@ async fn a_shard_that_has_a_new_epoch_under_the_next_lease_delivers_nothing() {
     let restart = Command::StartNode { node: NodeId(1), name: String::new(), boot: BootEpoch(2) };
     state.apply(LogIndex(5), restart);
     shard.states.send_replace(Arc::new(state));
-    shard.lease.lead_alone(2);
+    shard.lease.make_endless();
 
     assert_eq!(timeout(DEADLINE, shard.task).await.unwrap().unwrap(), Err(FenceClosed));
     assert!(shard.inbox.is_empty());
