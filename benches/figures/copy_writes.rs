@@ -8,7 +8,7 @@ use std::{fs, sync::Arc, time::Instant};
 use apolo::{
     UnixMillis,
     guilds::{GuildCopy, Guilds},
-    model::{Format, Sequence, SessionId, ShardId, ShardTotal},
+    model::{Sequence, SessionId, ShardId, ShardTotal},
     simulator::world::{ShardWorld, WorldEvent, WorldOptions},
 };
 use tempfile::TempDir;
@@ -80,7 +80,6 @@ pub(crate) fn new_copies(count: u64) -> Result<(TempDir, Guilds, Vec<Shard>), Fa
     let folder = TempDir::new()?;
     fs::write(folder.path().join("identity"), "")?;
     let guilds = Guilds::open(folder.path());
-    guilds.note_format(Format::MAX);
     let options = WorldOptions { seed: 1, guilds: count, total: ShardTotal::new(SHARDS)? };
     let shards = options.total.shards().map(|id| Shard::new(&guilds, &options, id)).collect();
     Ok((folder, guilds, shards))

@@ -51,7 +51,7 @@ impl CopyHost {
         Self { latest: raft.states(), raft, boot: node.member.boot, lease }
     }
 
-    /// Offers to run copies, as soon as the cluster's data format has them.
+    /// Offers to run copies.
     pub(crate) async fn offer(
         &self,
         bot_shards: Option<ShardTotal>,
@@ -59,7 +59,6 @@ impl CopyHost {
         code: HostCode,
         findings: HostFindings,
     ) {
-        let _ = self.raft.cluster_states().wait_for(|it| it.format() >= Format::COPIES).await;
         // A host without a release counts as passed, and one without findings lets the bot move.
         self.commit_code(code).await;
         if let Some(describe) = self.next_description(&self.state(), &findings) {
@@ -81,7 +80,7 @@ impl CopyHost {
         }
     }
 
-    /// Keeps the findings in the state, as soon as its format has them, and logs what the owner must know.
+    /// Keeps the findings in the state, and logs what the owner must know.
     pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> ! {
         let mut logged = Vec::new();
         loop {
@@ -109,14 +108,14 @@ impl CopyHost {
     /// The command with what the state has yet to learn about this host.
     fn next_description(&self, state: &State, own: &HostFindings) -> Option<CopyCommand> {
         let me = self.id();
-        if state.format() >= Format::HOST_FINDINGS && state.findings_of(me) != Some(own) {
+        if state.findings_of(me) != Some(own) {
             return Some(CopyCommand::Describe(me, self.boot, own.clone()));
         }
         let data = state.data_to_report(me)?;
         Some(CopyCommand::Data(DataCommand::List(me, self.boot, data)))
     }
 
-    /// Keeps the code in the state, as soon as its format has that.
+    /// Keeps the code in the state.
     pub(crate) async fn describe_code(&self, mut code: watch::Receiver<HostCode>) -> ! {
         loop {
             let own = code.borrow_and_update().clone();
@@ -130,7 +129,7 @@ impl CopyHost {
         }
     }
 
-    /// Commits the code at once, if the format allows it.
+    /// Commits the code at once.
     pub(crate) async fn commit_code(&self, code: HostCode) {
         if self.lacks(&self.state(), &code) {
             self.commit(CopyCommand::Control(ControlCommand::Code(
@@ -143,14 +142,12 @@ impl CopyHost {
     }
 
     fn lacks(&self, state: &State, code: &HostCode) -> bool {
-        state.format() >= Format::BOT_CONTROL && state.code_of(self.raft.id()) != Some(code)
+        state.code_of(self.raft.id()) != Some(code)
     }
 
-    /// Passes a note on to the caller of a deploy. In an older format, only the log has it.
+    /// Passes a note on to the caller of a deploy.
     pub(crate) async fn note_deploy(&self, number: u32, note: DeployNote) {
-        if self.state().format() >= Format::BOT_DATA {
-            self.commit(CopyCommand::Data(DataCommand::Note(number, self.raft.id(), note))).await;
-        }
+        self.commit(CopyCommand::Data(DataCommand::Note(number, self.raft.id(), note))).await;
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -162,12 +159,10 @@ impl CopyHost {
         self.state().awaits_trial(self.raft.id())
     }
 
-    /// Whether the copy is to replace one that may have claims, and the cluster could be told of a failure.
+    /// Whether the copy is to replace one that may have claims.
     pub(crate) fn is_successor(&self, id: CopyId) -> bool {
         let state = self.state();
-        state.copies().predecessor(id).is_some()
-            && state.claims().total().is_some()
-            && state.format() >= Format::BOT_CONTROL
+        state.copies().predecessor(id).is_some() && state.claims().total().is_some()
     }
 
     /// Says that the copy works, whenever the state has a doubt about this node's code.
@@ -306,9 +301,6 @@ fn own_warnings(state: &State, own: &HostFindings) -> Vec<String> {
     let mut warnings = Vec::from_iter(admin::homes::obstacle(state));
     if own.has_launcher {
         warnings.push(admin::findings::LAUNCHER.to_owned());
-    }
-    if own.keeps_copies && (Format::COPIES..Format::HOST_FINDINGS).contains(&state.format()) {
-        warnings.push("the bot may move until the cluster has data format 11; `apolo status` says what is missing".to_owned());
     }
     warnings
 }

@@ -191,7 +191,7 @@ impl CopyRunner {
             || self.host.offer(bot_shards, self.stops_first(), self.code(), self.findings());
         while timeout(WARN_EVERY, offer()).await.is_err() {
             warn!(
-                "this node can't run the bot until the cluster has a quorum and data format 10; `apolo status` says what is missing"
+                "this node can't run the bot until the cluster has a quorum; `apolo status` says what is missing"
             );
         }
         info!(

@@ -43,7 +43,7 @@ impl Rig {
         let book = PromiseBook::new(NodeId(1), BootEpoch(boot), Timing::LAN, at(0));
         let mut rig = Self { book, state: State::default(), electorate: electorate(&[[1, 2, 3]]) };
         rig.apply(Command::Form { cluster: ClusterId::mint() });
-        rig.apply(Command::RaiseFormat(Format::VOTER_LEASES));
+        rig.apply(Command::RaiseFormat(Format::MAX));
         for node in (1..=3).map(NodeId) {
             rig.apply(Command::StartNode { node, name: node.to_string(), boot: BootEpoch(1) });
         }

@@ -167,14 +167,13 @@ pub enum Command {
     Restore(Restore),
     /// All members read this format, so it may be written from here on.
     RaiseFormat(Format),
-    /// Changes of the job queue. Not read before [`Format::JOBS`].
+    /// Changes of the job queue.
     Jobs(JobBatch),
-    /// A change of which process has a bot shard. Not read before [`Format::CLAIMS`].
+    /// A change of which process has a bot shard.
     Claims(ClaimCommand),
-    /// A step of a resharding while the bot runs. Not read before [`Format::RESHARDING`].
+    /// A step of a resharding while the bot runs.
     Resharding(ReshardCommand),
     /// The voters promise this node nothing more, so that it can be declared lost once their last promises have ended.
-    /// Not read before [`Format::VOTER_LEASES`].
     BeginLoss(NodeLoss),
     /// A change of the copies of the bot that the nodes run. Not read before format 10.
     Copies(CopyCommand),
@@ -367,25 +366,6 @@ impl Command {
     #[must_use]
     pub const fn is_bot_data(&self) -> bool {
         matches!(self, Self::Kv(_) | Self::Restore(_) | Self::Jobs(_))
-    }
-
-    /// The format that a cluster must have before this command is proposed.
-    #[must_use]
-    pub const fn format(&self) -> Format {
-        #[expect(clippy::wildcard_enum_match_arm, reason = "every format has the others")]
-        match self {
-            Self::Jobs(_) => Format::JOBS,
-            Self::Claims(_) => Format::CLAIMS,
-            Self::Resharding(ReshardCommand::Replace { .. }) => Format::AUTO_RESHARDING,
-            Self::Resharding(ReshardCommand::Narrow { .. }) => Format::NARROWED_INTENTS,
-            Self::Resharding(_) => Format::RESHARDING,
-            Self::BeginLoss(_) => Format::VOTER_LEASES,
-            Self::Copies(CopyCommand::Home(_)) => Format::HOMES,
-            Self::Copies(CopyCommand::Data(_)) => Format::BOT_DATA,
-            Self::Copies(CopyCommand::Control(_)) => Format::BOT_CONTROL,
-            Self::Copies(_) => Format::COPIES,
-            _ => Format::FIRST,
-        }
     }
 
     /// The command with the leader's logical time, in milliseconds, where it carries one.

@@ -39,7 +39,7 @@ impl Log {
     /// Two live shards and three side shards, all with a session.
     pub(super) fn with_side_set() -> Self {
         let mut log = Self::formed(2);
-        log.ok(Command::RaiseFormat(Format::RESHARDING));
+        log.ok(Command::RaiseFormat(Format(9)));
         log.ok(Command::Resharding(begin()));
         let moves = (0..3).map(|it| ShardMove { shard: ShardId(it).side(), from: None, to: OTHER });
         log.ok(Command::Assign(moves.collect()));
@@ -178,13 +178,13 @@ pub(super) fn begin() -> ReshardCommand {
 }
 
 pub fn with_side_set() -> State {
-    Log::with_side_set().state
+    State { format: Format::MAX, ..Log::with_side_set().state }
 }
 
 /// Two shards, with this many identifies left.
-pub fn with_limits(format: Format, remaining: u32) -> State {
+pub fn with_limits(remaining: u32) -> State {
     let mut log = Log::formed(2);
-    log.ok(Command::RaiseFormat(format));
+    log.ok(Command::RaiseFormat(Format::MAX));
     log.limits(1, remaining);
     log.state
 }

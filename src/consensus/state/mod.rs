@@ -21,6 +21,7 @@ mod cluster_config;
 mod codec;
 mod command;
 pub mod copies;
+mod earlier;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), expect(dead_code, reason = "other crates use only a part of it"))]
 pub mod fixtures;
@@ -298,8 +299,7 @@ impl State {
 
     /// Notes that sessions up to the highest number of all shards, and `beyond` more, may have been used.
     fn note_sessions(&mut self, beyond: u64) {
-        // Older members would not have the same state.
-        if self.format >= Format::JOBS {
+        if !earlier::forgets_used_sessions(self.format) {
             let last = self.shards.values().map(|shard| shard.checkpoint().session).max();
             let last = SessionNumber(last.unwrap_or_default().0 + beyond);
             self.sessions_before = self.sessions_before.max(last);

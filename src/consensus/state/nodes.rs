@@ -6,7 +6,8 @@ use super::{
     Assignment, CommandRefusal, GONE_MAX, Lead, NodeLoss, NodePresence, NodeRecord, Outcome, Shard,
     ShardMove, ShardReport, State,
 };
-use apolo_base::model::{BootEpoch, Epoch, Format, LogIndex, NodeId};
+use crate::state::earlier;
+use apolo_base::model::{BootEpoch, Epoch, LogIndex, NodeId};
 
 /// More sessions than a shard begins between two messages to one of its voters.
 const SESSIONS_LEAP: u64 = 1 << 20;
@@ -34,7 +35,7 @@ impl State {
 
     pub(super) fn begin_loss(&mut self, life: NodeLoss) -> Outcome {
         let fits = self.life(life.node) == Some(life) && self.may_have_lease(life.node);
-        if !fits || self.format < Format::VOTER_LEASES {
+        if !fits || earlier::loses_nodes_in_one_step(self.format) {
             return Outcome::Stale;
         }
         self.losing.insert(life.node);
@@ -111,7 +112,7 @@ impl State {
             return Outcome::Stale;
         };
         // A loss that was decided before the format was raised knows nothing of the voters' promises.
-        if !self.losing.remove(&loss.node) && self.format >= Format::VOTER_LEASES {
+        if !self.losing.remove(&loss.node) && !earlier::loses_nodes_in_one_step(self.format) {
             return Outcome::Stale;
         }
         node.presence = NodePresence::Lost;
@@ -202,8 +203,7 @@ impl State {
         self.generation += 1;
         self.lead = None;
         self.kv.leap();
-        // An older format can only be written with an empty job queue.
-        if self.format >= Format::JOBS {
+        if !earlier::lacks_jobs(self.format) {
             self.jobs.leap();
         }
         self.note_sessions(SESSIONS_LEAP);

@@ -96,7 +96,7 @@ pub use members::{
 pub use reader::{GuildReader, Revision};
 
 use apolo_base::log::warn;
-use apolo_base::model::{Format, Sequence, SessionId, ShardId, ShardSet};
+use apolo_base::model::{Sequence, SessionId, ShardId, ShardSet};
 use apolo_base::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{FreeBytes, GuildCopyWriter};
@@ -183,16 +183,6 @@ impl Guilds {
     pub fn note_late_checkpoints(&self, are_late: bool) {
         if let Some(writer) = &self.writer {
             writer.queue.has_late_checkpoints.store(are_late, Ordering::Relaxed);
-        }
-    }
-
-    /// Notes the cluster's format, which decides how changes are written.
-    pub fn note_format(&self, format: Format) {
-        if let Some(writer) = self.writer.as_ref()
-            && format >= Format::PACKED_CHANGES
-            && !writer.queue.packs_changes.swap(true, Ordering::Relaxed)
-        {
-            writer.queue.push(queue::GuildCopyId::NONE, queue::GuildCopyWork::PackChanges);
         }
     }
 

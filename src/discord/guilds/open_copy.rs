@@ -246,7 +246,6 @@ impl OpenCopy {
             | GuildCopyWork::Lend(..)
             | GuildCopyWork::LendLists(..)
             | GuildCopyWork::NoteSets(_)
-            | GuildCopyWork::PackChanges
             | GuildCopyWork::Members(_)
             | GuildCopyWork::Close => {}
         }

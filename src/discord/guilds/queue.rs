@@ -150,8 +150,6 @@ pub(super) enum GuildCopyWork {
     LendLists(ShardId, ListRequest),
     /// Deletes the files of sets of shards that have been closed.
     NoteSets(OpenSets),
-    /// Compresses changes from now on, because all members can read them.
-    PackChanges,
     Flush(oneshot::Sender<()>),
     Guild {
         id: GuildId,
@@ -183,8 +181,6 @@ pub(super) struct WorkQueue {
     pub(super) behind_since: watch::Sender<Option<Instant>>,
     /// Whether the shards' sessions have the intent for presences.
     pub(super) has_presences: AtomicBool,
-    /// Whether the thread has been sent [`GuildCopyWork::PackChanges`].
-    pub(super) packs_changes: AtomicBool,
     /// Whether checkpoints follow their events only after a second.
     pub(super) has_late_checkpoints: AtomicBool,
     pub(super) steps: StepTimer,

@@ -14,7 +14,7 @@ use super::{
     damage::FileKind,
     file::{
         RecordFile,
-        change::{decode_change, encode_change, pack_change},
+        change::{decode_change, encode_change},
         index::{Index, IndexEntry},
         pack::{pack, unpack},
         record::{READY, RecordHead, RecordKind, SessionRecord},
@@ -39,8 +39,6 @@ pub(super) struct ShardCopy {
     pub(super) file: RecordFile,
     /// Whether the file has to be replaced.
     pub(super) is_damaged: bool,
-    /// Whether new changes are compressed. Every node that may get the records must be able to read that.
-    pub(super) packs_changes: bool,
     pub(super) index: Index,
     pub(super) session: SessionRecord,
     /// All events up to this one were taken.
@@ -89,7 +87,6 @@ impl ShardCopy {
             shard,
             file,
             is_damaged: false,
-            packs_changes: false,
             index,
             session,
             position,
@@ -263,8 +260,7 @@ impl ShardCopy {
         if !self.takes_changes(guild) {
             return Ok(());
         }
-        let body = encode_change(change, data);
-        let body = if self.packs_changes { pack_change(&body)? } else { body };
+        let body = encode_change(change, data)?;
         self.add(RecordKind::Change, guild, sequence, is_last, &[&body])
     }
 

@@ -13,7 +13,7 @@ impl RequestError {
             )
             | JobsError::Data(_)
             | JobsError::Schedule(_) => Self::Malformed(why),
-            JobsError::Refused(_) | JobsError::OldNode => Self::Conflict(why),
+            JobsError::Refused(_) => Self::Conflict(why),
             JobsError::Unavailable | JobsError::Busy => Self::Unavailable(why),
             JobsError::InDoubt | JobsError::Stopped => Self::InDoubt(why),
         }
@@ -27,9 +27,7 @@ impl RequestError {
                 Self::Conflict(why)
             }
             JobsError::InDoubt => Self::InDoubt(why),
-            JobsError::Unavailable | JobsError::Busy | JobsError::OldNode | JobsError::Stopped => {
-                Self::Unavailable(why)
-            }
+            JobsError::Unavailable | JobsError::Busy | JobsError::Stopped => Self::Unavailable(why),
         }
     }
 }

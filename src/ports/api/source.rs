@@ -200,13 +200,6 @@ pub struct ChangeResult {
 /// Why a node can't return a guild.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum GuildProblem {
-    /// Another node runs the guild's shard, and the cluster's format is too old to ask it.
-    Elsewhere {
-        /// The shard.
-        shard: ShardId,
-        /// The node's name. `None` if no node runs the shard.
-        node: Option<String>,
-    },
     /// The bot is not in the guild.
     Unknown(ShardId),
     /// The guild can't be reached.

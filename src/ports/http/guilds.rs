@@ -30,14 +30,6 @@ async fn guild(
     };
     match shared.0.source.operations().guild(guild).await {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
-        Err(GuildProblem::Elsewhere { shard, node: Some(node) }) => problem(
-            StatusCode::MISDIRECTED_REQUEST,
-            &format!("guild {guild} is on shard {shard}, which runs on {node}: ask that node"),
-        ),
-        Err(GuildProblem::Elsewhere { shard, node: None }) => problem(
-            StatusCode::SERVICE_UNAVAILABLE,
-            &format!("guild {guild} is on shard {shard}, which no node runs at the moment"),
-        ),
         Err(GuildProblem::Unknown(shard)) => problem(
             StatusCode::NOT_FOUND,
             &format!("shard {shard} has no guild {guild}: the bot is not in it"),

@@ -101,11 +101,14 @@ impl Paths {
     fn choose(&self, suits: impl Fn(NodeId, &PathReport) -> bool) -> Option<NodeId> {
         let known = self.known();
         let suited = known.direct.iter().filter(|(node, (_, report))| suits(**node, report));
-        suited.map(|(node, _)| *node).filter(|node| self.can_ask(*node)).choose(&mut rand::rng())
+        suited
+            .map(|(node, _)| *node)
+            .filter(|node| self.is_connected(*node))
+            .choose(&mut rand::rng())
     }
 
     async fn open(&self, node: NodeId, destination: Destination) -> Option<Stream> {
-        if !self.can_ask(node) {
+        if !self.is_connected(node) {
             return None;
         }
         let mut stream = self.transport.open(node, Protocol::Detour, OPEN_WITHIN).await.ok()?;

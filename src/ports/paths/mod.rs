@@ -47,7 +47,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::api::PathProblem;
 use apolo_base::codec;
-use apolo_base::model::{Format, NodeId, Unpoisoned as _, whole_millis};
+use apolo_base::model::{NodeId, Unpoisoned as _, whole_millis};
 use apolo_consensus::state::State;
 use apolo_consensus::transport::{self, Protocol, StreamRefused, Transport};
 use detour::DetourServers;
@@ -113,7 +113,7 @@ impl Paths {
 
     /// Sends this node's report to a voter, and keeps the answer. Returns `None` if there is none.
     pub async fn exchange(&self, voter: NodeId) -> Option<()> {
-        if !self.can_ask(voter) {
+        if !self.is_connected(voter) {
             return None;
         }
         let request = self.write(&PathNews { own: self.own(), others: Vec::new() });
@@ -194,9 +194,7 @@ impl Paths {
 
     /// Reads the news of a node, and keeps the detail behind them.
     fn read(&self, from: NodeId, bytes: &[u8]) -> Option<PathNews> {
-        let (news, detail) = codec::decode::<(PathNews, GatewayDetail)>(VERSION, bytes)
-            .or_else(|_| codec::decode(VERSION, bytes).map(|news| (news, GatewayDetail::default())))
-            .ok()?;
+        let (news, detail) = codec::decode::<(PathNews, GatewayDetail)>(VERSION, bytes).ok()?;
         let before = self.known().details.insert(from, (Instant::now(), detail));
         if detail.is_urgent && before.is_none_or(|(_, it)| !it.is_urgent) {
             self.urgent_reports.notify_one();
@@ -218,10 +216,8 @@ impl Paths {
         PathReport { gateway: self.gateway.reach(), api: self.api.reach(), links }
     }
 
-    /// Whether a node is connected, and new enough for this module's protocols.
-    fn can_ask(&self, node: NodeId) -> bool {
-        let reads = self.transport.watch(node).and_then(|it| Some(it.borrow().as_ref()?.reads));
-        reads.is_some_and(|format| format >= Format::VOTER_LEASES)
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.transport.watch(node).is_some_and(|peer| peer.borrow().is_some())
     }
 
     fn known(&self) -> MutexGuard<'_, KnownPaths> {

@@ -98,8 +98,8 @@ async fn the_line_is_down_only_if_each_node_reports_that_it_has_lost_both_hosts(
     };
     let line = |gateway, api| {
         let own = PathReport { gateway, api, links: Vec::new() };
-        // As from a version that sends no detail.
-        let bytes = codec::encode(VERSION, &PathNews { own, others: Vec::new() });
+        let news = PathNews { own, others: Vec::new() };
+        let bytes = codec::encode(VERSION, &(news, GatewayDetail::default()));
         voter.answer(NodeId(1), voter.read(NodeId(1), &bytes).unwrap());
         voter.line([NodeId(1)].into_iter())
     };
@@ -157,19 +157,18 @@ fn messages_have_the_bytes_that_other_versions_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_detail_follows_the_bytes_that_older_versions_read_and_write() {
+async fn the_detail_follows_the_news_and_keeps_its_bytes() {
     let (_network, [one, _, voter]) = without_a_link_between_1_and_2().await;
-    let (news, older) = (PathNews::default(), [1, 0, 0, 0, 0]);
+    let news = PathNews::default();
     one.gateway.note_traffic();
     sleep(Duration::from_millis(100)).await;
 
-    let newer = one.write(&news);
-    let read = [(1, &newer[..]), (2, &older[..])].map(|(node, it)| voter.read(NodeId(node), it));
+    let bytes = one.write(&news);
+    let read = voter.read(NodeId(1), &bytes);
     sleep(Duration::from_millis(50)).await;
 
-    assert_eq!(newer, [1, 0, 0, 0, 0, 0, 1, 100]);
-    assert_eq!(codec::decode(VERSION, &newer), Ok(news.clone()));
-    assert_eq!(read, [Some(news.clone()), Some(news)]);
+    assert_eq!(bytes, [1, 0, 0, 0, 0, 0, 1, 100]);
+    assert_eq!(read, Some(news));
     let ages = voter.gateway_details().into_values().map(|it| it.heard_ms_ago);
-    assert_eq!(Vec::from_iter(ages), [Some(150), None, None]);
+    assert_eq!(Vec::from_iter(ages), [Some(150), None]);
 }

@@ -17,7 +17,7 @@ use apolo_base::model::NodeId;
 /// long, and a witness notes its traffic up to half a second late.
 const HEARD_BEFORE_MAX: Duration = Duration::from_secs(1);
 
-/// What a node adds to its report about the gateway. Version 0.2.0 sends none.
+/// What a node adds to its report about the gateway.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct GatewayDetail {
     /// Whether the gateway is lost, and a busy shard has no connection.

@@ -10,7 +10,7 @@ use tokio::{
 
 use super::{IntentVerdict, connection::admission::Refusal};
 use crate::{paths::Line, relay::Relay};
-use apolo_base::model::{Format, ShardTotal, Token};
+use apolo_base::model::{ShardTotal, Token};
 use apolo_consensus::{
     lease::OwnLease,
     state::{NodePresence, claims::BotProcess},
@@ -56,13 +56,9 @@ pub struct GatewayPort {
 }
 
 impl GatewayPort {
-    /// The cluster's number of shards, as soon as bots can be served. That needs a format with claims.
+    /// The cluster's number of shards, as soon as bots can be served.
     pub(super) fn shards(&self) -> Option<ShardTotal> {
-        let state = self.relay.state();
-        if state.format() < Format::CLAIMS {
-            return None;
-        }
-        state.cluster_config().map(|config| config.total)
+        self.relay.state().cluster_config().map(|config| config.total)
     }
 
     /// The intents of the cluster.

@@ -21,7 +21,7 @@ pub(crate) enum ToOwner {
     Assist,
     /// Asks for the next chunk of members.
     Next,
-    /// The process is ending or gone, and has not got these interactions. Needs format 11.
+    /// The process is ending or gone, and has not got these interactions.
     GiveBack(Vec<Checkpoint>),
 }
 
@@ -43,9 +43,9 @@ pub(crate) enum Request {
     },
     /// Asks an old shard for the new voice servers of the calls that it has kept through a resharding.
     VoiceServers(BotShard),
-    /// Continues the subscription of a predecessor with this claim, after [`ToEntry::Moves`]. Needs format 11.
+    /// Continues the subscription of a predecessor with this claim, after [`ToEntry::Moves`].
     Continue(BotShard, Epoch),
-    /// Like [`Request::Members`], with the members as they were before an event. Needs format 13.
+    /// Like [`Request::Members`], with the members as they were before an event.
     OldMembers {
         guild: GuildId,
         frame: String,
@@ -70,9 +70,9 @@ pub(crate) enum ToEntry {
     /// The request is carried out. Before a listing: the events so far are all the changes that the process has missed.
     /// Older nodes ignore that, and give it the guilds anew.
     Done,
-    /// The channel of a predecessor is about to lose its connection, and must be opened anew. Needs format 11.
+    /// The channel of a predecessor is about to lose its connection, and must be opened anew.
     Moves,
-    /// Under `--repeats off`, an old process has got some of the events after the listing. Needs format 12.
+    /// Under `--repeats off`, an old process has got some of the events after the listing.
     Lent,
 }
 

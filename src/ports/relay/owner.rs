@@ -15,7 +15,7 @@ use super::{
     predecessor::{MovingSubscriptions, OwnerChannel},
 };
 use apolo_base::log::warn;
-use apolo_base::model::{BotShard, Format, GuildId, Sequence, ShardId};
+use apolo_base::model::{BotShard, GuildId, Sequence, ShardId};
 use apolo_consensus::state::State;
 use apolo_discord::gateway::{CommandError, Commands};
 use apolo_discord::guilds::{GuildReader, MemberRequest};
@@ -126,7 +126,7 @@ impl Owner {
                 subscription.note_incomplete_guilds();
             }
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
-            if opening.has_lent && self.states.borrow().format() >= Format::LENT_EVENTS {
+            if opening.has_lent {
                 replies.send(ToEntry::Lent);
             }
             if opening.has_sent_missed && is_whole {

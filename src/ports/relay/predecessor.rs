@@ -21,7 +21,7 @@ use super::{
     message::{ToEntry, ToOwner},
     owner::Owner,
 };
-use apolo_base::model::{BotShard, Epoch, Format, ShardId, Unpoisoned as _};
+use apolo_base::model::{BotShard, Epoch, ShardId, Unpoisoned as _};
 use apolo_discord::gateway::Intents;
 use apolo_shards::backlog::Subscription;
 
@@ -89,7 +89,6 @@ impl Owner {
         let (sink, mut lent) = Outlet::alone();
         channel.replies.send(ToEntry::Done);
         subscription.assist(intents, Box::new(move |delivery| sink.send(delivery)));
-        let mut is_relieved = false;
         loop {
             tokio::select! {
                 message = next(&mut channel.inbox) => match message? {
@@ -97,15 +96,9 @@ impl Owner {
                     _ => return None,
                 },
                 Some(delivery) = next(&mut lent) => channel.replies.send(ToEntry::Delivery(delivery)),
-                () = channel.retired.cancelled(), if !is_relieved => {
-                    // An older entry node can't move. Events that it has not acknowledged would come twice.
-                    is_relieved = self.states.borrow().format() < Format::MOVING_CHANNELS;
-                    if is_relieved {
-                        subscription.relieve();
-                    } else {
-                        channel = self.moving.next_channel(key, &subscription, channel).await?;
-                        channel.replies.send(ToEntry::Done);
-                    }
+                () = channel.retired.cancelled() => {
+                    channel = self.moving.next_channel(key, &subscription, channel).await?;
+                    channel.replies.send(ToEntry::Done);
                 }
             }
         }

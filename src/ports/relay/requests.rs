@@ -15,7 +15,7 @@ use super::{
     message::{Request, ToEntry, ToOwner},
 };
 use apolo_base::log::warn;
-use apolo_base::model::{BotShard, Format, GuildId, Sequence, ShardId, shard_for_guild};
+use apolo_base::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
 use apolo_discord::guilds::READY;
 
 /// How long an owner may take to answer. It reads a few guilds from its disk at most.
@@ -152,9 +152,6 @@ impl Relay {
         chunks: &mpsc::Sender<T>,
         wrap: impl FnMut(String) -> Option<T>,
     ) -> Option<bool> {
-        if self.state().format() < Format::OLD_LISTS {
-            return None;
-        }
         let request = Request::OldMembers { guild, frame: frame.to_owned(), before };
         self.pass_chunks(key, request, chunks, wrap).await
     }

@@ -10,9 +10,9 @@ use tokio::{sync::watch, time::sleep};
 
 use super::Relay;
 use apolo_base::log::debug;
-use apolo_base::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
+use apolo_base::model::{IdentifyFields, SessionId, Unpoisoned as _};
 use apolo_consensus::state::{
-    Command, Outcome, State,
+    Command, Outcome,
     claims::{
         BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Mailbox, Ticket, Waiter,
     },
@@ -50,20 +50,15 @@ impl Relay {
         self.0.claim_changes.subscribe()
     }
 
-    /// Lets the cluster's next sessions identify with these fields, if its format has them.
+    /// Lets the cluster's next sessions identify with these fields.
     pub(crate) async fn note_identify(&self, fields: IdentifyFields) {
-        let is_new = |state: &State| {
-            state.format() >= Format::IDENTIFY_FIELDS && state.identify_fields() != Some(&fields)
-        };
-        if is_new(&self.state()) {
+        if self.state().identify_fields() != Some(&fields) {
             self.commit(ClaimCommand::NoteIdentify(fields)).await;
         }
     }
 
     /// Commits that one `connection` to this node takes the messages for these bot shards, which have these sessions.
     pub(crate) async fn open_mailboxes(&self, sessions: &[(u32, SessionId)], connection: u64) {
-        let mut states = self.0.states.clone();
-        drop(states.wait_for(|state| state.format() >= Format::MAILBOXES).await);
         for some in sessions.chunks(MAILBOXES_AT_ONCE) {
             let opened = some
                 .iter()

@@ -132,8 +132,7 @@ fn of_the_deploy(old: &Copies, new: &Copies) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_base::model::{Format, NodeId};
-    use apolo_consensus::state::Command;
+    use apolo_base::model::NodeId;
     use apolo_consensus::state::copies::{
         ControlCommand, CopyCommand, CopyReport, CopyStep, fixtures::Hosts,
     };
@@ -201,7 +200,6 @@ mod tests {
     #[test]
     fn a_start_after_a_stop_does_not_tell_an_earlier_crash_again() {
         let mut hosts = Hosts::new(0, false);
-        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
         let id = hosts.start_on(1)[0];
         let report = CopyCommand::Report(id, ended_once("exit status: 1"));
         let [stop, start] = [1, 2].map(|nth| CopyCommand::Control(ControlCommand::Switch(nth)));
@@ -221,7 +219,6 @@ mod tests {
             changes(&before, &hosts.0).iter().map(Fact::text).collect::<Vec<_>>().join("; ")
         };
         let mut hosts = Hosts::new(0, false);
-        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
         hosts.start_on(1);
         assert_eq!(restart(&mut hosts), "the bot on node-1 starts, because its node has restarted");
 

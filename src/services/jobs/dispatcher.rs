@@ -21,7 +21,7 @@ use super::{
 };
 use apolo_base::hooks::{PausePoint, pause};
 use apolo_base::log::warn;
-use apolo_base::model::{BootEpoch, Format, JobId, NodeId, RunToken};
+use apolo_base::model::{BootEpoch, JobId, NodeId, RunToken};
 use apolo_consensus::lease::{Fence, OwnLease};
 use apolo_consensus::state::{
     State,
@@ -319,8 +319,7 @@ impl Dispatcher {
                 self.act(announcement);
             }
             // Until the cluster knows that the slots are gone, it can give this node more jobs.
-            let may_get_jobs =
-                has_lease && state.format() >= Format::JOBS && !self.announcing.is_empty();
+            let may_get_jobs = has_lease && !self.announcing.is_empty();
             if self.runs.is_closed()
                 && !may_get_jobs
                 && self.steps.is_empty()

@@ -33,11 +33,6 @@ pub enum JobsError {
         "too many changes of jobs are waiting on this node, or its disk is full or stalled, so nothing was changed; try again later"
     )]
     Busy,
-    /// A member runs a version without a job queue.
-    #[error(
-        "a node of this cluster runs a version of apolo without a job queue; update all nodes (`apolo status` shows their versions), and remove APOLO_FORMAT_MAX if it is set"
-    )]
-    OldNode,
     /// The node is stopping.
     #[error("this node is stopping, or was removed; ask another one")]
     Stopped,

@@ -60,7 +60,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::batcher::{BatchQueue, DueWork};
-use apolo_base::model::{BootEpoch, Format};
+use apolo_base::model::BootEpoch;
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::{
@@ -223,9 +223,6 @@ impl Jobs {
     pub async fn submit(&self, mut step: JobStep) -> Result<JobOutcome, JobsError> {
         step::check(&step)?;
         let deadline = Instant::now() + self.within;
-        let restores = matches!(step, JobStep::Reserve(_) | JobStep::Restore { .. });
-        let format = if restores { Format::JOB_EXTENSIONS } else { Format::JOBS };
-        self.has_format(format, deadline).await?;
         self.date_delays(&mut step);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -253,24 +250,9 @@ impl Jobs {
         }
     }
 
-    /// Lets the delays of a step go on while the cluster has no leader, if all nodes can read that.
+    /// Lets the delays of a step go on while the cluster has no leader.
     fn date_delays(&self, step: &mut JobStep) {
-        let has_dates = || self.state().format() >= Format::JOB_EXTENSIONS;
-        step::date_delays(step, || {
-            let now = self.clock.now()?;
-            if has_dates() { Some(now) } else { None }
-        });
-    }
-
-    /// Waits until the cluster has a format: a few seconds after its last node was updated.
-    async fn has_format(&self, format: Format, deadline: Instant) -> Result<(), JobsError> {
-        let mut states = self.states.clone();
-        let has = states.wait_for(|state| state.format() >= format);
-        match timeout_at(deadline, has).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(JobsError::Stopped),
-            Err(_) => Err(JobsError::OldNode),
-        }
+        step::date_delays(step, || self.clock.now());
     }
 
     /// Sets a schedule. See [`JobQueue::schedule`].
@@ -319,10 +301,6 @@ impl Jobs {
         let mut step = JobStep::End { job: id, run, how, jobs, writes };
         step::check(&step)?;
         self.date_delays(&mut step);
-        if self.state().format() < Format::JOBS {
-            // There are no jobs yet, and older nodes could not read the step.
-            return Ok(false);
-        }
         let mut is_repeated = false;
         loop {
             match self.steps.submit(step.clone(), self.within).await.map_err(JobsError::from) {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Agent, shard::RunningShard, tap::ComparedSets};
+use super::{Agent, shard::RunningShard};
 use crate::bot::Notice;
 use apolo_base::log::warn;
-use apolo_base::model::{Format, ShardId, ShardSet, ShardTotal};
+use apolo_base::model::{ShardId, ShardSet, ShardTotal};
 use apolo_consensus::state::{Command, Shard, State, resharding::ReshardCommand};
 use apolo_discord::gateway::{FatalClose, Intents};
 use apolo_discord::guilds::OpenSets;
@@ -69,7 +69,6 @@ impl Agent {
         if let Some(guilds) = &self.options.guilds {
             // An operator may have changed the intents on another node.
             guilds.note_intents(config.intents);
-            guilds.note_format(state.format());
             let is_on_gateway = state.claims().total().is_some();
             guilds.note_late_checkpoints(is_on_gateway && resharding.side.is_none());
             if before != Some(open) {
@@ -117,9 +116,8 @@ impl RunningShard {
             return;
         }
         let sets = state.cluster_config().zip(state.resharding().pending());
-        let compared = sets.map(|(old, (new, _))| ComparedSets {
-            intents: [old, new.config].map(|it| Intents::from_bits_truncate(it.intents)),
-            is_tagged: state.format() >= Format::AUTO_RESHARDING,
+        let compared = sets.map(|(old, (new, _))| {
+            [old, new.config].map(|it| Intents::from_bits_truncate(it.intents))
         });
         let pause = if shard.is_side() { None } else { state.resharding().pause() };
         self.tap.orders.send_if_modified(|orders| {

@@ -41,20 +41,11 @@ pub(crate) struct SentProbe {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct TapOrders {
     /// Set while the events of both sets are compared.
-    pub(super) compared: Option<ComparedSets>,
+    pub(super) compared: Option<[Intents; 2]>,
     /// The pause that a live shard has to keep.
     pub(super) pause: Option<LogIndex>,
     /// A side shard will never have to deliver its events up to this one.
     pub(super) passed: Checkpoint,
-}
-
-/// How the fingerprints are taken.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct ComparedSets {
-    /// Those of the old shards, and of the new ones.
-    pub(super) intents: [Intents; 2],
-    /// Whether fingerprints have an [`EventTag`], and ignore the order of keys. Older nodes know neither.
-    pub(super) is_tagged: bool,
 }
 
 /// A hash of an event's type, in the highest 16 bits of its fingerprint.

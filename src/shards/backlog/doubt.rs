@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn the_replay_of_an_older_version_is_in_doubt_only_if_the_bot_was_lost() {
-        let older = [Format::OLD_LISTS, Format::SERVED_TIMES];
+        let older = [Format::MIN, Format::SERVED_TIMES];
         for (format, saved) in older.into_iter().zip([Some(second(57)), None]) {
             let [mut stopped, mut lost] = [(); 2].map(|()| serving(format));
             stopped.change(1, ClaimChange::Release { is_resumable: true });

@@ -62,7 +62,7 @@ pub enum Delivery {
     BeginsAfter(Checkpoint),
     /// The shard goes on after all, which ends a [`Delivery::Hurry`].
     GoesOn,
-    /// A held command, with its marked token. It takes no part of the window. Needs format 11.
+    /// A held command, with its marked token. It takes no part of the window.
     Held(WaitingEvent),
 }
 

@@ -74,8 +74,7 @@ use tokio::{
 use crate::held::{HeldCommands, WaitingCommands};
 use apolo_base::log::warn;
 use apolo_base::model::{
-    BotShard, Checkpoint, Epoch, Format, ShardId, ShardTotal, SkippedEvent, UnixMillis,
-    Unpoisoned as _,
+    BotShard, Checkpoint, Epoch, ShardId, ShardTotal, SkippedEvent, UnixMillis, Unpoisoned as _,
 };
 use apolo_consensus::state::{
     Shard, State,
@@ -311,7 +310,7 @@ impl Backlogs {
             served.lock().unpoisoned().follow(&state, self.discords_time());
         }
         let newest = newest_claim(&state);
-        let held = if state.format() >= Format::HELD_COMMANDS { self.held() } else { None };
+        let held = self.held();
         let is_connected = |bot_shard: BotShard| {
             state.claims().of(bot_shard).is_some_and(|it| it.status == ClaimStatus::Connected)
         };

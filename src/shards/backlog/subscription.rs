@@ -60,14 +60,6 @@ impl Subscription {
         });
     }
 
-    /// The process that has handed over gets no more events.
-    pub fn relieve(&self) {
-        self.change(|queue, _| queue.relieve(self.id));
-        if let Some(former) = self.shared.lock().former.iter_mut().find(|it| it.id() == self.id) {
-            former.relieve();
-        }
-    }
-
     fn change(&self, change: impl FnOnce(&mut EventQueue, Instant)) {
         let (mut backlog, now) = (self.shared.lock(), Instant::now());
         if let Some(queue) = backlog.queue(self.bot_shard) {

@@ -47,7 +47,7 @@ pub use list::{GuildPage, ListedGuild, PAGE_MAX};
 #[cfg(any(test, feature = "testing"))]
 pub use wire::fuzz;
 
-use apolo_base::model::{Format, GuildId, ShardId, shard_for_guild};
+use apolo_base::model::{GuildId, ShardId};
 use apolo_consensus::state::State;
 use apolo_discord::gateway::DiscordClock;
 use apolo_discord::guilds::GuildReader;
@@ -282,31 +282,19 @@ impl GuildLookup {
         let (deadline, target) = (Instant::now() + within, Target::Guild(query.guild));
         loop {
             let options = RequestOptions { timeout: deadline - Instant::now() };
-            let why = if self.may_ask_about(query.guild) {
-                match self.0.ipc.request_bytes(options, target, owner::EVENT, query.encode()).await
-                {
-                    Ok(answer) => return wire::read_answer(&answer),
-                    Err(IpcError::OwnerLost { .. }) => "the guild's shard is being replaced",
-                    Err(IpcError::TimedOut { .. }) => {
-                        return Err(unavailable(
-                            "the guild's shard does not run, has no connection to Discord, or is still loading its guilds",
-                        ));
-                    }
-                    Err(error) => return Err(unavailable(error.to_string())),
+            match self.0.ipc.request_bytes(options, target, owner::EVENT, query.encode()).await {
+                Ok(answer) => return wire::read_answer(&answer),
+                Err(IpcError::OwnerLost { .. }) => {
+                    pause(deadline, "the guild's shard is being replaced").await?
                 }
-            } else {
-                "another node has the guild, and the cluster has older nodes or a lower --format-max"
-            };
-            pause(deadline, why).await?;
+                Err(IpcError::TimedOut { .. }) => {
+                    return Err(unavailable(
+                        "the guild's shard does not run, has no connection to Discord, or is still loading its guilds",
+                    ));
+                }
+                Err(error) => return Err(unavailable(error.to_string())),
+            }
         }
-    }
-
-    /// Older nodes can't be asked.
-    fn may_ask_about(&self, guild: GuildId) -> bool {
-        let state = Arc::clone(&self.0.states.borrow());
-        let shard = state.cluster_config().map(|config| shard_for_guild(guild, config.total));
-        state.format() >= Format::LOOKUPS
-            || shard.and_then(|it| self.0.residents.runs(it)).is_some()
     }
 
     /// Waits until `read` finds what it needs. Only with a lease is this node's state a recent one.

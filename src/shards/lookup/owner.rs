@@ -11,7 +11,7 @@ use super::{
     list,
     wire::{GuildQuery, OwnerAnswer},
 };
-use apolo_base::model::{Format, Sequence, ShardId};
+use apolo_base::model::{Sequence, ShardId};
 use apolo_consensus::state::State;
 use apolo_discord::guilds::{Availability, GuildReader, KeptMember, availability};
 use apolo_services::ipc::{self, Failure, Receiver};
@@ -84,9 +84,7 @@ async fn answer(
     let has_intent = state.cluster_config()?.intents & Intents::GUILD_MEMBERS.bits() != 0;
     Some(match copy.member((guild, &found), user, has_intent).await {
         Some(KeptMember::Json(member)) => OwnerAnswer::Json(member),
-        Some(KeptMember::Absent) if state.format() >= Format::KNOWN_NON_MEMBERS => {
-            OwnerAnswer::NoMember
-        }
+        Some(KeptMember::Absent) => OwnerAnswer::NoMember,
         _ => OwnerAnswer::MemberNotKept,
     })
 }

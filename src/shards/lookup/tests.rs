@@ -59,7 +59,6 @@ fn counted_state(node: NodeId, intents: Intents) -> (State, Epoch) {
         intents: intents.bits(),
     };
     apply(&mut state, Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(1)) });
-    apply(&mut state, Command::RaiseFormat(Format::KNOWN_NON_MEMBERS));
     apply(&mut state, Command::StartNode { node, name: "a".to_owned(), boot: BootEpoch(1) });
     apply(&mut state, Command::FixClusterConfig(config));
     apply(&mut state, Command::Assign(vec![ShardMove { shard, from: None, to: node }]));

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::agent::{EventTag, ShardActivity};
 use apolo_base::hooks::{PlantedFault, is_planted};
-use apolo_base::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
+use apolo_base::model::{Checkpoint, LogIndex, Sequence, ShardId, UnixMillis};
 use apolo_consensus::state::{
     State,
     resharding::{ReshardOptions, ReshardProgress, SkippedEvents, Switch},
@@ -175,7 +175,7 @@ impl Comparison {
         answers: Vec<(Instant, NodeSample)>,
     ) {
         // 1. Pair the events.
-        let tolerates = state.format() >= Format::AUTO_RESHARDING && !self.options.allows_repeats;
+        let tolerates = !self.options.allows_repeats;
         self.sampled = asked;
         let (before, mut unpaired) = (std::mem::take(&mut self.shards), None);
         let (mut restarted, mut available) = (None, None);

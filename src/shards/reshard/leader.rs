@@ -18,7 +18,7 @@ use super::{
 };
 use apolo_base::hooks::{self, PausePoint, spawn_blocking};
 use apolo_base::log::{info, warn};
-use apolo_base::model::{Format, ShardId, ShardSet, UnixMillis};
+use apolo_base::model::{ShardId, ShardSet, UnixMillis};
 use apolo_consensus::raft::{Leadership, Proposer};
 use apolo_consensus::state::{
     Command, Outcome, State,
@@ -164,10 +164,6 @@ impl Leading<'_> {
         let owners: BTreeSet<_> =
             state.all_shards().filter_map(|(_, it)| Some(it.assignment()?.node)).collect();
         let request = comparison.request();
-        if state.format() < Format::AUTO_RESHARDING {
-            let answers = self.resharder.ask(owners, &NodeRequest::Sample(request), within).await;
-            return answers.into_iter().filter_map(|(_, answer)| answer).collect();
-        }
         let answers = self.resharder.ask(owners, &NodeRequest::NamedSample(request), within).await;
         let without_names = |(at, (sample, names)): (Instant, NamedSample)| {
             comparison.learn_names(names);

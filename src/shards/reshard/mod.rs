@@ -53,7 +53,7 @@ pub use wire::NodeFacts;
 pub use wire::fuzz;
 
 use crate::agent::ShardRegistry;
-use apolo_base::model::{Format, NodeId};
+use apolo_base::model::NodeId;
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::{NodePresence, State};
 use apolo_consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
@@ -106,9 +106,6 @@ impl Resharder {
         let counts = |objection: &str| changes_total || objection != FIXED_TOTAL;
         if let Some(own) = (self.sampler.objection)().filter(|it| counts(it)) {
             return Some(format!("this node {own}"));
-        }
-        if state.format() < Format::AUTO_RESHARDING {
-            return Some(format!("the cluster still writes data format {}", state.format()));
         }
         let answers = self.ask_running::<Option<String>>(state, &NodeRequest::Objection).await;
         answers.into_iter().find_map(|(name, answer)| match answer {

@@ -11,7 +11,7 @@ pub enum Problem {
     Restarted(ShardId),
     LacksGuilds(ShardId),
     WaitsForProcess(ShardId),
-    /// Too many events of this shard and type have found no pair. Below data format 10, the type is unknown.
+    /// Too many events of this shard and type have found no pair.
     Unpaired(ShardId, Option<String>),
     /// This new shard would have to resume further back than Discord allows.
     TooBusy(ShardId),

@@ -47,7 +47,7 @@ impl Sampler {
                 let facts = Arc::clone(&self.facts);
                 encode(&spawn_blocking(move || facts()).await.unwrap_or_default())
             }
-            NodeRequest::Sample(request) => encode(&self.sample(request).await.0),
+            NodeRequest::Unused => Vec::new(),
             NodeRequest::NamedSample(request) => encode(&self.sample(request).await),
             NodeRequest::Objection => encode(&(self.objection)()),
         }

@@ -14,11 +14,11 @@ const VERSION: u8 = 1;
 pub(super) enum NodeRequest {
     /// The answer is [`NodeFacts`].
     Facts,
-    /// The answer is [`NodeSample`].
-    Sample(SampleRequest),
-    /// The answer is [`NamedSample`]. Not sent below data format 10.
+    /// Keeps the places of the later variants.
+    Unused,
+    /// The answer is [`NamedSample`].
     NamedSample(SampleRequest),
-    /// The answer is an `Option<String>`: why the shards must not change by themselves. Not sent below data format 10.
+    /// The answer is an `Option<String>`: why the shards must not change by themselves.
     Objection,
 }
 

@@ -122,7 +122,7 @@ impl Cluster {
             copies: bot.rows.iter().map(copy).collect(),
             deploy: bot.deploy,
             is_stopped: bot.stopped,
-            can_replace: view.format >= Format::BOT_DATA,
+            can_replace: view.format >= Format::MIN,
             can_keep: view.format >= Format::HOMES,
             switches: bot.switches,
             has_failed_host: view.troubles.iter().any(|it| it.kind() == TroubleKind::CopyFailed),

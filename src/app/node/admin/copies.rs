@@ -210,9 +210,6 @@ pub(super) async fn switch(raft: &RaftHandle, is_stopped: bool) -> Result<Change
     if is_stopped && state.nodes().keys().all(|id| state.offer_of(*id).is_none()) {
         return Err(NO_HOST.to_owned());
     }
-    if state.format() < Format::BOT_CONTROL {
-        return Err("this needs data format 12; `apolo status` says what is missing".to_owned());
-    }
     // A repeated switch is committed too, because this node's state may be old.
     let is_change = state.bot_stop().is_stopped() != is_stopped;
     let switch = ControlCommand::Switch(state.bot_stop().switches + u32::from(is_change));

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::{changes::name_of, copies, view::NodeView};
 use crate::app::node::own_deploys::{CopyRequest, Replacement};
-use apolo_base::model::{Format, NodeId};
+use apolo_base::model::NodeId;
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::{BotCopy, CopyId, DeployNote, StopFirstCause};
 use apolo_ports::api::{ChangeResult, DeployOptions, ReplacementRequest, ReplacementView};
@@ -125,13 +125,6 @@ fn find(state: &State, bot_shard: u32) -> Result<(CopyId, &BotCopy), String> {
 }
 
 fn check_replaceable(state: &State, id: CopyId, bot_shard: u32) -> Result<(), String> {
-    // The nodes that read this format know the request.
-    if state.format() < Format::BOT_DATA {
-        return Err(
-            "the deploy of one bot shard needs data format 13; `apolo status` says what is missing"
-                .to_owned(),
-        );
-    }
     // A third process would compete for the claim with the two of the move.
     if state.copies().rivals(id).next().is_some() {
         return Err(format!(
@@ -151,7 +144,7 @@ async fn ask(view: &NodeView, node: NodeId, request: CopyRequest) -> Option<Repl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_consensus::state::{Command, copies::fixtures::Hosts};
+    use apolo_consensus::state::copies::fixtures::Hosts;
 
     #[test]
     fn only_a_bot_shard_that_exists_and_does_not_move_is_replaced_and_only_by_new_nodes() {
@@ -163,9 +156,6 @@ mod tests {
         assert!(refusal(&hosts, 1).unwrap().contains("no node runs"));
 
         hosts.start_on(1);
-        assert!(refusal(&hosts, 1).unwrap().contains("data format 13"));
-
-        hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
         assert_eq!(refusal(&hosts, 1), None);
         assert!(refusal(&hosts, 2).unwrap().contains("from 0 to 1"));
 

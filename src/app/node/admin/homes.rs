@@ -168,8 +168,8 @@ fn chosen_copy(state: &State, index: Option<u32>) -> Result<Option<BotShard>, St
 fn plan_start(state: &State, to: NodeId, bot_shard: Option<BotShard>) -> Result<String, String> {
     let name = name_of(state, to);
     let copy = copy_name(state, bot_shard);
-    let needed = if has_several(state) { Format::HOMES } else { Format::BOT_DATA };
-    if state.format() < needed {
+    let needed = Format::HOMES;
+    if has_several(state) && state.format() < needed {
         return Err(format!(
             "--on needs data format {needed}, to which the cluster changes 15 s after its last node is updated: try \
              again then, or see `apolo status`"

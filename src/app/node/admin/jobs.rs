@@ -11,7 +11,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::kv::{page, unread};
-use apolo_base::model::{Format, JobId, UnixMillis, Unpoisoned as _};
+use apolo_base::model::{JobId, UnixMillis, Unpoisoned as _};
 use apolo_consensus::raft::RaftHandle;
 use apolo_consensus::state::{
     State,
@@ -25,7 +25,7 @@ use apolo_ports::api::{
     QueueRow, QueuesView, RequestError, ScheduleRow, bytes_of,
 };
 use apolo_services::backup::decode_jobs;
-use apolo_services::jobs::{Jobs, JobsError, next_time};
+use apolo_services::jobs::{Jobs, next_time};
 use apolo_services::kv::{Consistency, Kv};
 
 /// How long a request may take. It is less than the HTTP client waits.
@@ -138,10 +138,6 @@ impl JobsApi {
                 Ok(JobsAnswer::Changed(JobsChanged { changed: added.into(), unchanged: 0 }))
             }
             Ok(other) => unreachable!("jobs were restored, with the outcome {other:?}"),
-            Err(JobsError::OldNode) => Err(RequestError::Conflict(format!(
-                "jobs can only be restored in format {}; update all nodes, and remove APOLO_FORMAT_MAX if it is set",
-                Format::JOB_EXTENSIONS
-            ))),
             Err(error) => Err(RequestError::for_http(error)),
         }
     }

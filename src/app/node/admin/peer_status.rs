@@ -24,7 +24,7 @@ use crate::app::node::monitors::health::{HealthCursor, HealthMonitor, HealthRepo
 use crate::app::node::own_deploys::{CopyRequest, Replacement};
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::info;
-use apolo_base::model::{Format, LogIndex, NodeId, ShardId, ShardTotal};
+use apolo_base::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use apolo_consensus::placement::NodeGroups;
 use apolo_consensus::state::{NodePresence, State};
 use apolo_consensus::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
@@ -59,17 +59,17 @@ enum StatusRequest {
     },
     /// Asks the node to restart these shards, if it runs them.
     Respawn(Vec<ShardId>),
-    /// Asks what the node knows about the cluster's health. Older nodes refuse this.
+    /// Asks what the node knows about the cluster's health.
     Health(HealthCursor),
-    /// Asks for the node's consumer groups. Older nodes refuse this.
+    /// Asks for the node's consumer groups.
     Groups,
-    /// Asks for the node's part of the backlogs of this many bot shards. Older nodes refuse this.
+    /// Asks for the node's part of the backlogs of this many bot shards.
     Backlogs(ShardTotal),
-    /// Asks for the bot's output after a line's id. Older nodes refuse this.
+    /// Asks for the bot's output after a line's id.
     Logs { after: u64, bot_shard: Option<u32> },
-    /// Asks the node to end the sessions of these shards, if it runs them. Older nodes refuse this.
+    /// Asks the node to end the sessions of these shards, if it runs them.
     EndSessions(Vec<ShardId>),
-    /// Asks for something about the deploy of a copy. Older nodes refuse this.
+    /// Asks for something about the deploy of a copy.
     Copy(CopyRequest),
 }
 
@@ -95,7 +95,7 @@ struct StatusPage {
     rows: Vec<ShardRow>,
     /// The first shard of the next page, if there is one.
     next: Option<ShardId>,
-    /// The node's REST requests. Only the first page has them, and older nodes leave them out.
+    /// The node's REST requests. Only the first page has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rest: Option<RestView>,
 }
@@ -284,16 +284,6 @@ impl PeerStatus {
         after: u64,
         bot_shard: Option<u32>,
     ) -> Result<LogPage, &'static str> {
-        if self
-            .transport
-            .connected()
-            .iter()
-            .any(|it| it.node == node && it.reads < Format::BOT_OUTPUT)
-        {
-            return Err(
-                "its version of apolo does not keep it, so read that node's own output, or update it",
-            );
-        }
         match self.request(node, &StatusRequest::Logs { after, bot_shard }, ORDER_WITHIN).await {
             Some(StatusAnswer::Logs(page)) => Ok(page),
             _ => Err("that node does not answer"),

@@ -34,7 +34,7 @@ use crate::app::node::{
     stop::leave,
 };
 use apolo_base::model::{
-    Format, GuildId, NodeId, Sequence, ShardId, UnixMillis, shard_for_guild, whole_millis,
+    GuildId, NodeId, Sequence, ShardId, UnixMillis, shard_for_guild, whole_millis,
 };
 use apolo_base::telemetry::Metrics;
 use apolo_consensus::lease::OwnLease;
@@ -379,14 +379,10 @@ pub(in crate::app::node) async fn show_guild(
     };
     let shard = shard_for_guild(guild, cluster_config.total);
     // An operator also sees a guild copy that is outdated, or whose node has no lease.
-    if let Some(guilds) = registry.guilds(shard) {
-        if let Some(found) = guilds.guild(guild, Sequence(u64::MAX)).await {
-            return Ok(found);
-        }
-    } else if state.format() < Format::LOOKUPS {
-        let owner = state.shards().get(&shard).and_then(Shard::assignment);
-        let node = owner.map(|owner| name_of(&state, owner.node));
-        return Err(GuildProblem::Elsewhere { shard, node });
+    if let Some(guilds) = registry.guilds(shard)
+        && let Some(found) = guilds.guild(guild, Sequence(u64::MAX)).await
+    {
+        return Ok(found);
     }
     lookup.stored_guild(guild, ANSWER_WITHIN).await.map_err(|error| match error {
         LookupError::UnknownGuild => GuildProblem::Unknown(shard),

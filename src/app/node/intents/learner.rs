@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::situation::{History, SetFate, Situation};
 use apolo_base::config::Intents;
-use apolo_base::model::{Format, ShardSet};
+use apolo_base::model::ShardSet;
 use apolo_ports::proxy::IntentVerdict;
 
 const PRIVILEGED: u64 = Intents::ALL.bits() & !Intents::UNPRIVILEGED.bits();
@@ -95,12 +95,11 @@ impl IntentLearner {
         // No IDENTIFY may be on its way, or its session would have other intents than the cluster.
         let is_unused = history == History::NoIdentify || !self.may_start;
         let (unused, removes_at) = self.unused;
-        let may_narrow = situation.format >= Format::NARROWED_INTENTS;
-        if is_halted && unused != 0 && history == History::Sessions && may_narrow {
+        if is_halted && unused != 0 && history == History::Sessions {
             return is_first.then_some(IntentStep::Narrow(unused));
         }
         if is_unused && !situation.fits_bot() || is_halted && unused != 0 {
-            return is_first.then_some(IntentStep::Replace(wanted | situation.quiet));
+            return is_first.then_some(IntentStep::Replace(wanted | QUIET));
         }
         if is_halted {
             return (is_first && self.refused.is_none()).then_some(IntentStep::Unhalt);

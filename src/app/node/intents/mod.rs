@@ -32,8 +32,8 @@ use apolo_consensus::state::{ClusterConfig, Command, State, resharding::ReshardC
 use apolo_ports::api::{RequestError, ReshardRequest};
 use apolo_ports::proxy::{IntentVerdict, SupervisedConnections};
 use learner::{IntentLearner, IntentStep};
+pub(super) use situation::QUIET;
 use situation::Situation;
-pub(super) use situation::quiet_intents;
 
 /// How often the processes are compared with the shards: while the state changes, and otherwise.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -145,7 +145,7 @@ async fn take(
             Ok(None)
         }
         IntentStep::Remove(unused) => {
-            let removed = remove(config.intents & !unused | situation.quiet, admin).await;
+            let removed = remove(config.intents & !unused | QUIET, admin).await;
             let unused = Intents::among(unused);
             // The bot lacks nothing, so a failure must not delay other steps.
             match removed {
@@ -167,7 +167,7 @@ async fn take(
             Ok(None)
         }
         IntentStep::Add(added) => {
-            let intents = Some(config.intents | added | situation.quiet);
+            let intents = Some(config.intents | added | QUIET);
             let plan = admin.request(ReshardRequest { intents, ..ReshardRequest::default() });
             let plan = plan.await.map_err(reason_of)?;
             let added = Intents::among(added);

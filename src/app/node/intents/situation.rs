@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apolo_base::config::Intents;
-use apolo_base::model::{Format, NodeId, ShardSet, ShardTotal, likely_multiple};
+use apolo_base::model::{NodeId, ShardSet, ShardTotal, likely_multiple};
 use apolo_consensus::state::{
     GatewayLimits, State,
     claims::{ClaimRequest, ClaimStatus},
@@ -14,22 +14,15 @@ use apolo_shards::agent::aborting_close;
 /// The intent `GUILDS`. The node's copy of the guilds needs it, even if the bot does not.
 const GUILDS: u64 = 1;
 
-/// The intents for expressions and scheduled events. They need no approval, and bring few events. Without them, a bot
-/// that restarts would see these parts of a guild as they were when the session began.
-pub(super) const QUIET: u64 = 1 << 3 | 1 << 16;
-
-/// The intents that new sessions get besides the bot's. Older nodes would wait for exactly the bot's.
-pub(in crate::app::node) fn quiet_intents(state: &State) -> u64 {
-    if state.format() >= Format::NARROWED_INTENTS { QUIET } else { 0 }
-}
+/// The intents for expressions and scheduled events, which new sessions get besides the bot's. They need no approval, and
+/// bring few events. Without them, a bot that restarts would see these parts of a guild as they were when the
+/// session began.
+pub(in crate::app::node) const QUIET: u64 = 1 << 3 | 1 << 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Situation {
     /// The intents of the shards.
     pub(super) live: u64,
-    /// See [`quiet_intents`].
-    pub(super) quiet: u64,
-    pub(super) format: Format,
     /// The total for a new cluster whose bot has more shards. Otherwise its shards would share limits that they do not
     /// share at Discord.
     pub(super) higher_total: Option<ShardTotal>,
@@ -86,8 +79,7 @@ impl Situation {
             all.map(|(node, bits)| (node, Intents::among(bits).bits()))
         };
         let has_begun = state.shards().values().any(|shard| shard.checkpoint().session.0 > 0);
-        let format = state.format();
-        let may_raise = format >= Format::NARROWED_INTENTS && !has_begun && !is_total_set;
+        let may_raise = !has_begun && !is_total_set;
         let bot_total = claims.waiting().iter().map(|it| it.process.bot_shard.total).max();
         let higher_total = bot_total.and_then(|bot| {
             if !may_raise {
@@ -97,8 +89,6 @@ impl Situation {
             higher_total(present, bot, state.gateway()?, state.ledger().reserve())
         });
         Self {
-            quiet: quiet_intents(state),
-            format,
             higher_total,
             live: state.cluster_config().map_or(0, |it| it.intents),
             history: match state.ledger().granted() {
@@ -127,7 +117,7 @@ impl Situation {
 
     /// Whether the cluster is set up as its first sessions should be.
     pub(super) fn fits_bot(&self) -> bool {
-        self.wanted.is_some_and(|it| it | self.quiet == self.live) && self.higher_total.is_none()
+        self.wanted.is_some_and(|it| it | QUIET == self.live) && self.higher_total.is_none()
     }
 
     pub(super) const fn is_resharding(&self) -> bool {

@@ -4,7 +4,7 @@ use super::{
     situation::{History, QUIET, SetFate, higher_total},
     *,
 };
-use apolo_base::model::{Format, ShardTotal, UnixMillis};
+use apolo_base::model::{ShardTotal, UnixMillis};
 use apolo_consensus::state::{GatewayLimits, IdentifyLimits};
 
 const GUILDS: u64 = 1;
@@ -122,17 +122,6 @@ fn a_refusal_does_not_delay_a_version_without_that_intent() {
 }
 
 #[test]
-fn in_an_older_format_a_withdrawn_intent_costs_all_sessions() {
-    let mut rig = Rig::new(History::Sessions, GUILDS | CONTENT);
-    assert_eq!(rig.identify(GUILDS), None);
-
-    rig.situation.is_halted = true;
-
-    let steps = [Some(IntentStep::Replace(GUILDS)), Some(IntentStep::Unhalt), None];
-    assert_eq!([0; 3].map(|seconds| rig.after(seconds)), steps);
-}
-
-#[test]
 fn a_halt_for_an_intent_of_the_bot_is_lifted_after_a_pause() {
     let mut rig = Rig::new(History::NoSession, GUILDS | CONTENT);
     rig.situation.is_halted = true;
@@ -157,7 +146,6 @@ fn the_mobile_status_costs_new_sessions_once_an_hour_at_most() {
 #[test]
 fn a_withdrawn_intent_that_the_bot_has_dropped_costs_no_other_session() {
     let mut rig = Rig::new(History::Sessions, GUILDS | MESSAGES | CONTENT);
-    rig.situation.format = Format::NARROWED_INTENTS;
     assert_eq!(rig.identify(GUILDS), None);
 
     rig.situation.is_halted = true;
@@ -198,7 +186,6 @@ fn only_a_new_cluster_changes_for_the_quiet_intents_alone() {
         (History::Sessions, None),
     ] {
         let mut rig = Rig::new(history, GUILDS);
-        rig.situation.quiet = QUIET;
 
         assert_eq!((rig.identify(GUILDS), rig.after(86_400)), (step, None));
         assert!(rig.learner.may_start());

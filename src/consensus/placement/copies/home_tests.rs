@@ -1,5 +1,7 @@
 //! Tests of copies that have a home.
 
+use apolo_base::model::Format;
+
 use super::{tests::Rig, *};
 use crate::state::copies::{
     ControlCommand, CopyCommand, DataCommand, HomeCommand, HomeWait, HostData, fixtures::Hosts,
@@ -272,7 +274,7 @@ fn an_upgrade_makes_the_node_of_a_running_copy_its_home_unless_the_bot_may_move(
 fn an_upgrade_leaves_a_stopped_bot_without_a_copy_with_its_data_or_else_waiting() {
     for (has_data, expected) in [(true, &[3][..]), (false, &[])] {
         let mut rig = Rig::new(0, false);
-        rig.hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+        rig.hosts.apply(Command::RaiseFormat(Format::MIN));
         rig.stop_bot();
         rig.hosts.boot(1);
         assert_eq!(rig.wait(10), NOWHERE);

@@ -38,7 +38,7 @@ use super::MOVES_MAX;
 use crate::state::claims::{ClaimRequest, ClaimStatus};
 use crate::state::copies::{BotCopy, CopyId, CopyStep, Home, StartReason};
 use crate::state::{NodeRecord, State};
-use apolo_base::model::{BotShard, Format, NodeId};
+use apolo_base::model::{BotShard, NodeId};
 use progress::Verdict;
 
 type Placed<'a> = (CopyId, &'a BotCopy);
@@ -278,8 +278,7 @@ impl<'a> CopyPlan<'a> {
     }
 
     fn stop(&self, id: CopyId) -> CopyStep {
-        let has_failed =
-            self.memory.verdict(id) != Verdict::Keep && self.state.format() >= Format::BOT_CONTROL;
+        let has_failed = self.memory.verdict(id) != Verdict::Keep;
         if has_failed { CopyStep::Fail(id) } else { CopyStep::Stop(id) }
     }
 

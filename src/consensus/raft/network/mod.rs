@@ -22,7 +22,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
 use openraft::{
     EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{RPCOption, stream_append_sequential},
+    network::RPCOption,
     raft::{
         AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -313,10 +313,6 @@ impl RaftNetworkV2<Types> for RaftPeer {
         if requests.size_hint().1 == Some(1) {
             let answer = self.send_heartbeat(requests, option);
             return ready(Ok(answer.into_stream().boxed())).boxed();
-        }
-        let is_old = |reads| reads < Format::VOTER_LEASES;
-        if self.network.reads(self.node).is_some_and(is_old) {
-            return stream_append_sequential(self, requests, option);
         }
         pipeline::send(self, Box::pin(requests)).boxed()
     }

@@ -241,7 +241,7 @@ pub(super) fn malformed(node: NodeId, error: &dyn std::fmt::Display) -> StreamRe
     StreamRefused::Failed
 }
 
-/// A leader before 0.4.0 may leave out entries that it has purged, and openraft would append the others.
+/// openraft would append entries that follow a gap.
 pub(super) fn refuse_gap(
     leader: NodeId,
     request: &AppendEntriesRequest<Types>,

@@ -19,8 +19,8 @@ use openraft::{StorageError, testing::log::Suite};
 use tokio::time::timeout;
 
 use super::{
-    ChangeError, FormError, ProposeError, RaftFailure, RaftHandle, RaftOptions, RecoverError,
-    Recovery, fixtures::*, log::RaftLog, machine::Machine, types::Types,
+    ChangeError, FormError, ProposeError, RaftFailure, RaftHandle, RecoverError, Recovery,
+    fixtures::*, log::RaftLog, machine::Machine, types::Types,
 };
 use crate::{
     state::{
@@ -29,10 +29,10 @@ use crate::{
     },
     store::{self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError},
 };
-use apolo_base::model::{BootEpoch, ClusterId, LogIndex, NodeId, Profile};
+use apolo_base::model::{BootEpoch, ClusterId, LogIndex, NodeId};
 
 fn build(store: Arc<dyn Backend>, recovered: &Recovered) -> (RaftLog, Machine) {
-    let log = RaftLog::new(store.clone(), recovered.clone(), NodeId(1), None).unwrap();
+    let log = RaftLog::new(store.clone(), recovered.clone(), NodeId(1)).unwrap();
     (log, Machine::new(store, &mut recovered.clone()).unwrap())
 }
 

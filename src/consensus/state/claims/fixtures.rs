@@ -15,9 +15,13 @@ pub struct Cluster(pub State);
 impl Cluster {
     #[expect(clippy::new_without_default, reason = "it is not empty")]
     pub fn new() -> Self {
+        Self::in_format(Format::MIN)
+    }
+
+    pub fn in_format(format: Format) -> Self {
         let mut cluster = Self(State::default());
         cluster.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
-        cluster.apply(Command::RaiseFormat(Format::CLAIMS));
+        cluster.apply(Command::RaiseFormat(format));
         for node in [1, 2] {
             let name = format!("node-{node}");
             cluster.apply(Command::StartNode { node: NodeId(node), name, boot: BOOT });
@@ -79,6 +83,7 @@ impl Cluster {
 
     pub(super) fn lose_first_node(&mut self) {
         let loss = NodeLoss { node: NodeId(1), boot: BOOT, losses: 0 };
+        self.apply(Command::BeginLoss(loss));
         self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
     }
 

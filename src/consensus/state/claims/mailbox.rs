@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::state::earlier;
 use crate::state::{NodePresence, Outcome, State};
-use apolo_base::model::{Epoch, Format, NodeId, SessionId};
+use apolo_base::model::{Epoch, NodeId, SessionId};
 
 /// The connection on which a process takes a bot shard's messages. It counts only while its session has the claim.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -45,7 +46,7 @@ impl State {
             let has_claim = claim.is_some_and(|claim| claim.process.session == new.session);
             let old = self.mailboxes.get(&index).filter(|old| old.session == new.session);
             let is_latest = old.is_none_or(|old| old.connection <= new.connection);
-            if has_claim && is_latest && self.format >= Format::MAILBOXES {
+            if has_claim && is_latest && !earlier::lacks_mailboxes(self.format) {
                 self.mailboxes.insert(index, new);
                 outcome = Outcome::Applied;
             }

@@ -33,9 +33,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, NodePresence, Outcome, State};
+use crate::state::earlier;
 use apolo_base::model::{
-    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, IdentifyFields, LogIndex,
-    NodeId, SessionId, ShardId, ShardTotal,
+    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, IdentifyFields, LogIndex, NodeId,
+    SessionId, ShardId, ShardTotal,
 };
 
 /// How many processes may wait: a successor and a spare for each bot shard.
@@ -285,7 +286,7 @@ impl State {
             ClaimCommand::NoteBacklogs(notes) => return self.note_backlogs(notes),
             ClaimCommand::OpenMailboxes(opened) => return self.open_mailboxes(opened),
             ClaimCommand::CloseMailboxes(node) => return self.close_mailboxes(node),
-            ClaimCommand::NoteIdentify(_) if self.format < Format::IDENTIFY_FIELDS => {
+            ClaimCommand::NoteIdentify(_) if earlier::lacks_identify_fields(self.format) => {
                 return Outcome::Stale;
             }
             ClaimCommand::NoteIdentify(fields) => {
@@ -341,7 +342,7 @@ impl State {
     /// written to their processes, and ends the claims whose connections it no longer has.
     pub(super) fn return_connections(&mut self, node: NodeId) {
         let returns = |it: &Claim| it.node == node && it.status == ClaimStatus::Lost;
-        if self.returns_claims() && self.claims.held().any(|it| returns(it)) {
+        if !earlier::keeps_claims_lost(self.format) && self.claims.held().any(|it| returns(it)) {
             for claim in self.claims_mut().held.values_mut().filter(|it| returns(it)) {
                 Arc::make_mut(claim).status = ClaimStatus::Connected;
             }
@@ -355,11 +356,6 @@ impl State {
             self.claims_mut().pauses.clear();
             self.claims_mut().grant(epoch, None);
         }
-    }
-
-    /// Whether a lost node gets its claims back when it returns.
-    pub fn returns_claims(&self) -> bool {
-        self.format >= Format::VOTER_LEASES
     }
 
     fn claims_mut(&mut self) -> &mut Claims {

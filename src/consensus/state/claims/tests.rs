@@ -166,7 +166,7 @@ fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on()
     assert_eq!(apolo_base::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
     assert_eq!(cluster.claims(note.clone()), Outcome::Stale);
 
-    cluster.apply(Command::RaiseFormat(Format::IDENTIFY_FIELDS));
+    cluster.apply(Command::RaiseFormat(Format(10)));
     cluster.claims(note);
 
     assert_eq!(decode_state(&encode_state(&cluster.0)).unwrap().identify_fields(), Some(&fields));
@@ -180,7 +180,7 @@ fn open_mailbox(of: u64, node: u64, connection: u64) -> ClaimCommand {
 #[test]
 fn a_stopping_node_closes_only_its_own_mailboxes() {
     let (mut cluster, close) = (Cluster::new(), |node| ClaimCommand::CloseMailboxes(NodeId(node)));
-    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+    cluster.apply(Command::RaiseFormat(Format(10)));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     cluster.claims(open_mailbox(1, 2, 3));
 
@@ -198,7 +198,7 @@ fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
     assert_eq!(apolo_base::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
     assert_eq!(cluster.claims(open.clone()), Outcome::Stale);
 
-    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+    cluster.apply(Command::RaiseFormat(Format(10)));
 
     assert_eq!(cluster.claims(open), Outcome::Applied);
     assert_eq!(decode_state(&encode_state(&cluster.0)), Ok(cluster.0));
@@ -208,7 +208,7 @@ fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
 fn messages_go_to_the_latest_connection_of_the_process_that_has_the_claim_and_its_guilds() {
     let mut cluster = Cluster::new();
     let node = |cluster: &Cluster| cluster.0.mailbox(0).map(|(mailbox, _)| mailbox.node.0);
-    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+    cluster.apply(Command::RaiseFormat(Format(10)));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     cluster.claims(open_mailbox(1, 2, 5));
     assert_eq!(node(&cluster), None, "it has no guilds yet");
@@ -259,9 +259,7 @@ proptest! {
 
 #[test]
 fn a_node_that_returns_has_the_claims_that_no_process_has_taken() {
-    for (format, status) in
-        [(Format::RESHARDING, ClaimStatus::Lost), (Format::VOTER_LEASES, ClaimStatus::Connected)]
-    {
+    for (format, status) in [(Format(9), ClaimStatus::Lost), (Format(10), ClaimStatus::Connected)] {
         let mut cluster = Cluster::new();
         cluster.identify(1, (0, 2), ClaimRequest::Takeover);
         cluster.identify(2, (1, 2), ClaimRequest::Takeover);

@@ -130,7 +130,7 @@ impl State {
     /// stays. The record also outlasts a copy that ends while the bot is stopped.
     #[must_use]
     pub fn data_to_report(&self, node: NodeId) -> Option<HostData> {
-        if self.format != Format::BOT_DATA {
+        if self.format >= Format::HOMES {
             return None;
         }
         let known = self.data_of(node).cloned().unwrap_or_default();

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::state::earlier;
 use crate::state::{Outcome, State};
-use apolo_base::model::{BootEpoch, Format, NodeId};
+use apolo_base::model::{BootEpoch, NodeId};
 
 /// What a host says about the bot. Only `keeps_copies` and `code` affect the plan; the rest leads to warnings.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -49,7 +50,7 @@ impl State {
         boot: BootEpoch,
         findings: HostFindings,
     ) -> Outcome {
-        if self.format < Format::HOST_FINDINGS
+        if earlier::lacks_findings(self.format)
             || self.nodes.get(&node).is_none_or(|it| it.boot != boot)
         {
             return Outcome::Stale;

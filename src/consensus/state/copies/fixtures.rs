@@ -14,9 +14,13 @@ pub struct Hosts(pub State);
 impl Hosts {
     /// With 0 bot shards, one copy is the whole bot.
     pub fn new(bot_shards: u32, stops_first: bool) -> Self {
+        Self::in_format(Format::MIN, bot_shards, stops_first)
+    }
+
+    pub fn in_format(format: Format, bot_shards: u32, stops_first: bool) -> Self {
         let mut hosts = Self(State::default());
         hosts.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
-        hosts.apply(Command::RaiseFormat(Format::COPIES));
+        hosts.apply(Command::RaiseFormat(format));
         for node in 1..=3 {
             hosts.boot(node);
             hosts.offer(node, bot_shards, stops_first);
@@ -44,7 +48,6 @@ impl Hosts {
     }
 
     pub fn describe(&mut self, node: u64, findings: HostFindings) {
-        self.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
         let boot = self.0.nodes()[&NodeId(node)].boot;
         self.change(CopyCommand::Describe(NodeId(node), boot, findings));
     }
@@ -73,7 +76,6 @@ impl Hosts {
 
     /// A node of version 0.7.0 has seen that the bot holds this file.
     pub fn hold_file(&mut self, node: u64, path: &str, stays: bool) -> Outcome {
-        self.apply(Command::RaiseFormat(Format::BOT_DATA));
         let files = vec![DataFile { path: path.to_owned(), kind: DataKind::Held }];
         let data = HostData { handover: self.0.handover(), files, stays, stops_first: true };
         let boot = self.0.nodes()[&NodeId(node)].boot;

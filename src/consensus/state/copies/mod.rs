@@ -38,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 use super::claims::{Claim, ClaimRequest, ClaimStatus};
 use super::{NodePresence, NodeRecord, Outcome, State};
+use crate::state::earlier;
 use apolo_base::model::{BotShard, Format, NodeId, ShardTotal};
 
 /// The copies of the bot that the cluster runs.
@@ -281,7 +282,7 @@ impl State {
 
     fn control_bot(&mut self, command: ControlCommand) -> Option<()> {
         match command {
-            _ if self.format < Format::BOT_CONTROL => None,
+            _ if earlier::lacks_bot_control(self.format) => None,
             ControlCommand::Code(node, boot, code) => self.note_code(node, boot, code),
             ControlCommand::Judge(id, boot, failure) => self.judge_copy(id, boot, failure),
             ControlCommand::Switch(switches) => self.switch_bot(switches),
@@ -303,7 +304,7 @@ impl State {
 
     fn change_data(&mut self, command: DataCommand) -> Option<()> {
         match command {
-            _ if self.format < Format::BOT_DATA => None,
+            _ if earlier::lacks_bot_data(self.format) => None,
             DataCommand::Note(number, node, note) => self.note_deploy(number, node, note),
             _ if self.format >= Format::HOMES => None,
             DataCommand::List(node, boot, data) => self.note_data(node, boot, data),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::CopyId;
 use crate::state::State;
-use apolo_base::model::{BootEpoch, Format, NodeId};
+use crate::state::earlier;
+use apolo_base::model::{BootEpoch, NodeId};
 
 /// How many passed releases are remembered besides those in use. A rollback to one needs no trial.
 const FORMER_MAX: usize = 16;
@@ -69,7 +70,7 @@ impl State {
     #[must_use]
     pub fn would_await_trial(&self, node: NodeId, release: &str) -> bool {
         let is_proven = |it: &NodeId| *it != node && self.is_host(*it) && self.has_passed(*it);
-        self.format >= Format::BOT_CONTROL
+        !earlier::lacks_bot_control(self.format)
             && !self.is_passed_release(release)
             // A bot on the WebSocket API never counts as ready.
             && self.claims().total().is_some()
@@ -127,7 +128,7 @@ impl State {
 
     /// The leader is about to stop a copy that does not work.
     pub(super) fn blame_copy(&mut self, id: CopyId) -> Option<()> {
-        if self.format < Format::BOT_CONTROL {
+        if earlier::lacks_bot_control(self.format) {
             return None;
         }
         let copy = self.copies.placed.get(&id)?;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CopyId, CopyReport};
 use crate::state::State;
-use apolo_base::model::Format;
+use crate::state::earlier;
 
 /// Whether the operator has stopped the bot.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl State {
             for copy in copies.placed.values_mut() {
                 copy.deployed = copies.deploy;
                 // The host goes on counting the ends. If the state began at 0, its next report would look like a crash.
-                if self.format >= Format::BOT_DATA {
+                if !earlier::forgets_ends_at_start(self.format) {
                     copy.report.is_ready = false;
                     copy.report.ends_since_ready = 0;
                 } else {

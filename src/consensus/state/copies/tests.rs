@@ -132,7 +132,7 @@ fn findings_need_their_format_and_the_current_process_and_keep_their_bytes() {
     let command = Command::Copies(CopyCommand::Describe(NodeId(2), BootEpoch(1), findings));
 
     assert_eq!(hosts.apply(command.clone()), Outcome::Stale);
-    hosts.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
+    hosts.apply(Command::RaiseFormat(Format(11)));
     assert_eq!(hosts.apply(command.clone()), Outcome::Applied);
     hosts.boot(2);
     assert_eq!(hosts.apply(command.clone()), Outcome::Stale);
@@ -155,7 +155,7 @@ fn name_release(name: &str) -> Command {
 #[test]
 fn the_sixteen_releases_before_the_present_one_stay_passed() {
     let mut hosts = Hosts::new(2, false);
-    hosts.apply(Command::RaiseFormat(Format::BOT_CONTROL));
+    hosts.apply(Command::RaiseFormat(Format(12)));
     let id = hosts.start_on(1)[0];
 
     for number in 0..18 {
@@ -189,7 +189,7 @@ fn the_processes_are_kept_only_after_the_end_of_a_deploy() {
 #[test]
 fn a_late_command_about_an_earlier_stop_changes_nothing() {
     let mut hosts = Hosts::new(2, false);
-    hosts.apply(Command::RaiseFormat(Format::BOT_CONTROL));
+    hosts.apply(Command::RaiseFormat(Format(12)));
     let id = hosts.start_on(1)[0];
 
     for switches in [1, 2, 3, 3, 2] {
@@ -229,7 +229,7 @@ fn the_commands_and_the_state_of_version_12_keep_their_bytes() {
 #[test]
 fn a_deploys_notes_count_once_and_end_with_the_next_deploy() {
     let mut hosts = Hosts::new(0, false);
-    hosts.apply(Command::RaiseFormat(Format::BOT_DATA));
+    hosts.apply(Command::RaiseFormat(Format(13)));
     let note = |number| {
         let note = DeployNote::StopsFirst(StopFirstCause::Hang);
         CopyCommand::Data(DataCommand::Note(number, NodeId(1), note))

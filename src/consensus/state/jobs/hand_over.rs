@@ -6,6 +6,7 @@ use super::{
     JobRecord, JobStatus, JobsState, MOVED_MAX, NodeLife,
     apply::{Cluster, Now},
 };
+use crate::state::earlier;
 use apolo_base::model::{Format, JobId, RunToken};
 
 /// Nodes that serve a queue, each with its slots.
@@ -111,7 +112,7 @@ impl JobsState {
         workers: &Servers,
         format: Format,
     ) -> Option<(JobId, bool)> {
-        let is_apart = format >= Format::JOBS_APART;
+        let is_apart = !earlier::mixes_suspect_jobs(format);
         let takes_suspect =
             |(life, free): &(NodeLife, u32)| *free > 0 && !self.table.runs_suspect(*life);
         let mut suspect = self.table.next_suspect(queue);

@@ -25,9 +25,10 @@ pub use command::{CallChanges, ReshardCommand, ReshardOptions, ReshardProgress, 
 pub use skipped::SkippedEvents;
 
 use super::{ClusterConfig, Shard, State, shared::CopyOnWrite};
+use crate::state::earlier;
 use apolo_base::model::{
-    Format, GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, ShardTotal,
-    UnixMillis, shard_for_guild,
+    GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, ShardTotal, UnixMillis,
+    shard_for_guild,
 };
 
 /// What the cluster knows about its reshardings.
@@ -124,7 +125,7 @@ impl State {
 
     /// Whether Discord has closed a shard with 4010, and another total may replace the shards.
     pub fn has_refused_total(&self) -> bool {
-        self.format >= Format::REFUSED_TOTALS
+        !earlier::keeps_refused_total(self.format)
             && self.ledger.halted().is_some_and(|halt| halt.code == 4010)
     }
 

@@ -168,7 +168,7 @@ fn a_lost_node_that_starts_again_is_present() {
 #[test]
 fn with_leases_from_the_voters_only_a_loss_that_has_begun_takes_shards() {
     let mut log = Log::formed(4);
-    log.ok(Command::RaiseFormat(Format::VOTER_LEASES));
+    log.ok(Command::RaiseFormat(Format(10)));
     let life = log.life(NODE);
     assert_eq!(log.apply(losing(life, vec![])), Outcome::Stale);
 
@@ -183,7 +183,7 @@ fn with_leases_from_the_voters_only_a_loss_that_has_begun_takes_shards() {
 #[test]
 fn a_restart_ends_a_loss_that_has_begun() {
     let mut log = Log::formed(4);
-    log.ok(Command::RaiseFormat(Format::VOTER_LEASES));
+    log.ok(Command::RaiseFormat(Format(10)));
     log.ok(Command::BeginLoss(log.life(NODE)));
 
     log.start(NODE, 2);

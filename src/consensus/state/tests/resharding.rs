@@ -88,7 +88,7 @@ fn a_switch_gives_the_new_shards_plain_ids_new_epochs_and_higher_session_numbers
 fn only_shards_that_have_too_many_guilds_are_replaced_and_only_once() {
     let replace = || ReshardCommand::Replace { from: cluster_config(2), to: cluster_config(4) };
     let mut log = Log::with_side_set();
-    log.ok(Command::RaiseFormat(Format::AUTO_RESHARDING));
+    log.ok(Command::RaiseFormat(Format(10)));
     assert_eq!(encode_command(&Command::Resharding(replace())), [1, 32, 9, 42, 2, 1, 42, 4, 1]);
     assert_eq!(log.reshard(replace()), Outcome::Stale);
     log.ok(Command::Halt { code: 4004, shard: ShardId(1) });
@@ -111,11 +111,11 @@ fn after_4010_more_or_fewer_shards_replace_the_old_ones_once_all_members_agree()
         let replace =
             || ReshardCommand::Replace { from: cluster_config(2), to: cluster_config(total) };
         let mut log = Log::with_side_set();
-        log.ok(Command::RaiseFormat(Format::AUTO_RESHARDING));
+        log.ok(Command::RaiseFormat(Format(10)));
         log.ok(Command::Halt { code: 4010, shard: ShardId(1) });
         assert_eq!(log.reshard(replace()), Outcome::Stale);
 
-        log.ok(Command::RaiseFormat(Format::REFUSED_TOTALS));
+        log.ok(Command::RaiseFormat(Format(11)));
 
         assert_eq!((log.reshard(replace()), log.state.ledger().halted()), (Outcome::Applied, None));
     }
@@ -125,7 +125,7 @@ fn after_4010_more_or_fewer_shards_replace_the_old_ones_once_all_members_agree()
 fn narrowing_the_intents_keeps_every_session_and_remembers_what_they_bring() {
     let narrow = || ReshardCommand::Narrow { from: cluster_config(2), removed: 1 };
     let mut log = Log::with_side_set();
-    log.ok(Command::RaiseFormat(Format::NARROWED_INTENTS));
+    log.ok(Command::RaiseFormat(Format(11)));
     assert_eq!(encode_command(&Command::Resharding(narrow())), [1, 32, 10, 42, 2, 1, 1]);
     let before = log.state.shards().clone();
 

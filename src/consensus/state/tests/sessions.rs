@@ -51,7 +51,7 @@ fn a_lost_session_takes_no_checkpoint() {
 #[test]
 fn a_shard_that_comes_back_after_a_reshard_uses_no_session_number_again() {
     let mut log = Log::formed(4);
-    log.ok(Command::RaiseFormat(Format::JOBS));
+    log.ok(Command::RaiseFormat(Format(7)));
     log.start_session(ShardId(3), 7);
     let reshard = |from, to| Command::Reshard {
         from: cluster_config(from).total,
@@ -67,7 +67,7 @@ fn a_shard_that_comes_back_after_a_reshard_uses_no_session_number_again() {
 #[test]
 fn after_a_recovery_no_session_number_is_used_that_the_survivor_may_not_know() {
     let mut log = Log::formed(4);
-    log.ok(Command::RaiseFormat(Format::JOBS));
+    log.ok(Command::RaiseFormat(Format(7)));
     log.start_session(SHARD, 7);
 
     log.ok(Command::Recover { node: OTHER, gone: vec![NODE] });

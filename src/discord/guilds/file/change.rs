@@ -1,6 +1,7 @@
-//! The body of a record that changes a guild: the length of the event's name, the name, and the event's `d`.
+//! The body of a record that changes a guild: a zero, followed by the length of the event's name, the name, and the
+//! event's `d`, which are compressed with [`DICTIONARY`].
 //!
-//! In version 2 of the file, the body may instead be a zero, followed by all this compressed with [`DICTIONARY`].
+//! A file of version 1 has these three parts uncompressed, and without the zero. After an upgrade, it has both forms.
 
 use std::{io, sync::LazyLock};
 
@@ -40,14 +41,10 @@ const DICTIONARY: &str = concat!(
 static PREPARED: LazyLock<CDict<'static>> =
     LazyLock::new(|| CDict::create(DICTIONARY.as_bytes(), LEVEL));
 
-pub(in crate::guilds) fn encode_change(change: Change, data: &str) -> Vec<u8> {
+pub(in crate::guilds) fn encode_change(change: Change, data: &str) -> io::Result<Vec<u8>> {
     let name = change.name().as_bytes();
-    [&[name.len() as u8], name, data.as_bytes()].concat()
-}
-
-/// Compresses a body. Releases up to 0.2.0 can't read the result.
-pub(in crate::guilds) fn pack_change(body: &[u8]) -> io::Result<Vec<u8>> {
-    let mut packed = compress(body, Some(&PREPARED))?;
+    let body = [&[name.len() as u8], name, data.as_bytes()].concat();
+    let mut packed = compress(&body, Some(&PREPARED))?;
     packed.insert(0, PACKED);
     Ok(packed)
 }
@@ -71,8 +68,8 @@ mod tests {
 
     #[test]
     fn a_change_comes_back_from_both_forms_and_the_compressed_one_is_half_as_long() {
-        let plain = encode_change(Change::VoiceState, DATA);
-        let packed = pack_change(&plain).unwrap();
+        let plain = format!("\x12VOICE_STATE_UPDATE{DATA}").into_bytes();
+        let packed = encode_change(Change::VoiceState, DATA).unwrap();
 
         assert!(packed.len() < plain.len() / 2, "{} bytes", packed.len());
         for body in [plain, packed] {
@@ -83,7 +80,9 @@ mod tests {
     /// Files outlive the version that wrote them.
     #[test]
     fn the_stored_forms_stay_as_they_are() {
-        assert_eq!(encode_change(Change::Outage, "{}"), b"\x0cGUILD_DELETE{}");
+        let plain = b"\x0cGUILD_DELETE{}".to_vec();
+
+        assert_eq!(decode_change(plain), Some((Change::Outage, "{}".to_owned())));
         assert_eq!(crc32fast::hash(DICTIONARY.as_bytes()), 0x3c69_5030);
     }
 }

@@ -96,8 +96,6 @@ impl Shard {
     fn dispatch(&mut self, name: &'static str, data: &Value) {
         self.sequence += 1;
         self.taken = self.sequence;
-        // A file has both forms after an upgrade.
-        self.copy.packs_changes = !self.sequence.is_multiple_of(3);
         let payload = payload(name, self.sequence, data);
         self.copy.take(effect(name), Sequence(self.sequence), &payload).unwrap();
         self.sent.push((self.sequence, name, payload, self.model.clone()));

@@ -70,7 +70,6 @@ pub(super) struct GuildCopyWriter {
     /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
     promised: BTreeMap<ShardId, GuildCopyPosition>,
     sets: OpenSets,
-    packs_changes: bool,
     /// Whether the disk could take all obsolete bytes again, when it was last checked.
     has_spare_room: bool,
     next_check: Instant,
@@ -108,7 +107,6 @@ impl GuildCopyWriter {
             lent: BTreeMap::new(),
             promised: BTreeMap::new(),
             sets: OpenSets::default(),
-            packs_changes: false,
             has_spare_room: false,
             next_check: Instant::now() + CHECK_EVERY,
             given_up: None,
@@ -195,10 +193,6 @@ impl GuildCopyWriter {
             self.sets = sets;
             return;
         }
-        if matches!(work, GuildCopyWork::PackChanges) {
-            self.packs_changes = true;
-            return;
-        }
         if matches!(work, GuildCopyWork::Close) {
             self.close(id);
             return;
@@ -217,7 +211,6 @@ impl GuildCopyWriter {
         }
         let is_given_up = self.given_up.is_some();
         let Some(kept) = self.copies.get_mut(&id) else { return };
-        kept.copy.iter_mut().for_each(|copy| copy.packs_changes = self.packs_changes);
         if let Err(error) = kept.work(work, is_given_up) {
             self.fail(id, &error);
         }

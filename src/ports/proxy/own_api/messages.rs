@@ -18,7 +18,7 @@ use super::{
     frames::{OutgoingMessage, Problem, Receivers, json},
     mailboxes::Mailboxes,
 };
-use apolo_base::model::{BOT_SHARDS_MAX, BotShard, Format, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::model::{BOT_SHARDS_MAX, BotShard, ShardId, ShardTotal, shard_for_guild};
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::state::{State, claims::ClaimStatus};
 use apolo_services::ipc::{self, Answers, Everyone, Ipc, IpcError, Plane, Receiver, Target};
@@ -32,8 +32,6 @@ const CONNECTIONS_MAX: usize = 2 * BOT_SHARDS_MAX as usize;
 
 /// How long the messages in progress may delay the node's stop.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
-
-const OLD_FORMAT: &str = "messages between bot shards need data format 10, but the cluster has older nodes or a lower --format-max";
 
 /// A node's messages between bot shards. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -92,9 +90,6 @@ impl BotMessages {
         to: Receivers,
         message: OutgoingMessage,
     ) -> Result<String, Problem> {
-        if self.state().format() < Format::MAILBOXES {
-            return Err(Problem::new("oldNode", OLD_FORMAT));
-        }
         let (name, options) =
             (if message.is_idempotent { IDEMPOTENT } else { ONCE }, message.options);
         let explain = |target, error: IpcError| problem(&self.state(), target, &message, &error);

@@ -55,7 +55,8 @@ const ROUNDED_FROM_SHARDS: u32 = 100;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Why a bot can't connect yet.
-pub(super) const NOT_READY: &str = "this apolo node is not in a cluster yet, or the cluster has older nodes or a lower --format-max; `apolo status` says which";
+pub(super) const NOT_READY: &str =
+    "this apolo node is not in a cluster yet; `apolo status` says what it waits for";
 
 /// Why a bot gets no URL of the gateway.
 pub(super) const NO_HOST: &str =

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{BotSession, progress::WrittenEvent};
 use crate::proxy::supervised::UpdateContent;
 use apolo_base::log::warn;
-use apolo_base::model::{Format, ShardId};
+use apolo_base::model::ShardId;
 use apolo_discord::gateway::EventName;
 use apolo_shards::backlog::{DropReason, WaitingEvent};
 use apolo_shards::bot::Event;
@@ -121,10 +121,7 @@ impl BotSession<'_, '_> {
 
     /// Gives the owners all interactions that are not written, so that they can hold them for the next process.
     pub(super) fn give_back(&mut self) {
-        if self.gateway.held.is_none()
-            || self.life.is_assisting()
-            || self.gateway.relay.state().format() < Format::HELD_COMMANDS
-        {
+        if self.gateway.held.is_none() || self.life.is_assisting() {
             return;
         }
         let (written, unwritten) = self.held.queue.close(Instant::now());

@@ -392,7 +392,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let state = self.gateway.relay.state();
         let own = state.claims().of(self.claim.process.bot_shard);
         let own = own.filter(|own| own.epoch == self.claim.epoch).ok_or(Interruption::ClaimLost)?;
-        let awaits_return = own.status == ClaimStatus::Lost && state.returns_claims();
+        let awaits_return = own.status == ClaimStatus::Lost;
         if awaits_return || self.life.awaits_return() {
             self.refuse_return_if_ending()?;
         }

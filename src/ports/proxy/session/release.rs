@@ -16,8 +16,8 @@ use super::{
 };
 use crate::proxy::{connection::frames::BotDisconnect, supervised::Departure};
 use apolo_base::log::{info, warn};
-use apolo_base::model::{Format, ShardId};
-use apolo_consensus::state::claims::{ClaimChange, ClaimRequest, ClaimStatus, Demand};
+use apolo_base::model::ShardId;
+use apolo_consensus::state::claims::{ClaimChange, ClaimStatus, Demand};
 use apolo_shards::backlog::DropReason;
 
 /// How long a process may take to answer the last ping.
@@ -59,7 +59,7 @@ impl BotSession<'_, '_> {
                         info!(%bot_shard, "a new process of the bot takes over");
                     }
                     let answer = self.last_ping().await;
-                    step = self.life.answer(cause, answer, self.can_lend());
+                    step = self.life.answer(cause, answer);
                 }
                 EndStep::HandOver(last) => {
                     self.hand_over(last).await;
@@ -253,16 +253,6 @@ impl BotSession<'_, '_> {
         self.confirm(last).await;
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
-    }
-
-    /// Whether the owners can lend events to this process after a handover. Owners of an older version can't if the new
-    /// process has another number of bot shards: they divide their events anew, and ignore which are lent.
-    fn can_lend(&self) -> bool {
-        let (claims, total) = (self.gateway.relay.claims(), self.claim.process.bot_shard.total);
-        let mut takeovers =
-            claims.waiting().iter().filter(|it| it.request == ClaimRequest::Takeover);
-        self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
-            || takeovers.all(|it| it.process.bot_shard.total == total)
     }
 
     /// Ends the channels on which an assisting process has nothing more to do. Returns whether any channel remains.

@@ -47,10 +47,10 @@ struct JobCluster {
 }
 
 impl JobCluster {
-    async fn of(nodes: u64, format: Format) -> Self {
+    async fn of(nodes: u64) -> Self {
         let cluster = Cluster::formed(nodes, nodes).await;
         let leader = cluster.leader().await;
-        leader.propose(Command::RaiseFormat(format)).await.unwrap();
+        leader.reach_supported_format().await;
         leader.propose(start_node(NODE)).await.unwrap();
         let clock = Arc::new(ManualClock::default());
         let lease = OwnLease::new(Clock::Boottime, Timing::LAN);
@@ -92,7 +92,7 @@ async fn fired_by(time: &str, clock: &ManualClock, jobs: &Jobs) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_fires_once_although_the_leader_dies_in_the_repeated_hour() {
-    let mut nodes = JobCluster::of(3, Format::JOBS).await;
+    let mut nodes = JobCluster::of(3).await;
     let leader = nodes.cluster.leader().await.id();
     let (_, jobs) = nodes.jobs.iter().find(|(id, _)| **id != leader).unwrap();
     let clock = &nodes.clock;
@@ -112,7 +112,7 @@ async fn a_schedule_fires_once_although_the_leader_dies_in_the_repeated_hour() {
 
 #[tokio::test(start_paused = true)]
 async fn a_date_counts_by_the_clusters_clock_and_not_by_the_leaders() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let queue = nodes.jobs[&NODE].queue("mail");
     let now = nodes.clock.set("2020-01-01T00:00:00Z");
     let is_dated = |id| matches!(queue.get(id).unwrap().status, JobStatus::Dated { .. });
@@ -126,7 +126,7 @@ async fn a_date_counts_by_the_clusters_clock_and_not_by_the_leaders() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_jobs_leaves_room_for_keys_and_for_the_clusters_own_commands() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let leader = nodes.cluster.leader().await;
     let mut commands = vec![Command::Jobs(JobBatch::default()); 24];
     commands.extend([Command::Kv(KvBatch::default()), start_node(NodeId(9))]);
@@ -140,25 +140,8 @@ async fn a_flood_of_jobs_leaves_room_for_keys_and_for_the_clusters_own_commands(
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_about_jobs_is_written_until_all_nodes_can_read_it() {
-    let nodes = JobCluster::of(1, Format(6)).await;
-    let jobs = &nodes.jobs[&NODE];
-    let mut server = jobs.serve("mail", 1);
-
-    let added = jobs.within(Duration::from_millis(50)).queue("mail").add("a", &()).await;
-    let ended = jobs.end(JobId(1), RunToken(2), JobEnd::new(RunEnd::Done)).await;
-    assert!(matches!(added, Err(JobsError::OldNode)), "{added:?}");
-    assert!(matches!(ended, Ok(false)), "{ended:?}");
-    assert_eq!(jobs.state().jobs(), State::default().jobs());
-
-    nodes.cluster.leader().await.propose(Command::RaiseFormat(Format::JOBS)).await.unwrap();
-    let added = jobs.queue("mail").add("a", &()).await.unwrap();
-    assert_eq!(next_job(&mut server).await.id, added.id);
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
 
@@ -178,7 +161,7 @@ async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
     let added = jobs.queue("mail").add("a", &()).await.unwrap();
@@ -202,7 +185,7 @@ async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
 
 #[tokio::test(start_paused = true)]
 async fn a_closed_node_has_no_slots_left() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let _server = jobs.serve("mail", 1);
     until("it has a slot", || jobs.state().jobs().slots().count() == 1).await;
@@ -214,7 +197,7 @@ async fn a_closed_node_has_no_slots_left() {
 
 #[tokio::test(start_paused = true)]
 async fn a_closed_node_runs_jobs_again_after_it_is_reopened() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
     until("it has a slot", || jobs.state().jobs().slots().count() == 1).await;
@@ -228,7 +211,7 @@ async fn a_closed_node_runs_jobs_again_after_it_is_reopened() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
     jobs.queue("mail").add("a", &()).await.unwrap();
@@ -243,7 +226,7 @@ async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch(
 
 #[tokio::test(start_paused = true)]
 async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let queue = nodes.jobs[&NODE].within(Duration::from_millis(50)).queue("mail");
 
     let set = queue.schedule("digest", "0 9 * * *", "UTC", &()).await;
@@ -253,7 +236,7 @@ async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
 
 #[tokio::test(start_paused = true)]
 async fn delays_and_pauses_follow_the_clock_while_logical_time_stands_still() {
-    let nodes = JobCluster::of(1, Format::MAX).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
     nodes.clock.set("2030-01-01T00:00:00Z");
@@ -270,17 +253,6 @@ async fn delays_and_pauses_follow_the_clock_while_logical_time_stands_still() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_has_no_date_while_a_node_could_not_read_it() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
-    let queue = nodes.jobs[&NODE].queue("mail");
-    nodes.clock.set("2030-01-01T00:00:00Z");
-
-    let id = queue.add("a", &()).delay(Duration::from_hours(1)).await.unwrap().id;
-
-    assert_eq!(queue.get(id).unwrap().spec.extensions, []);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_date_in_another_unit_is_refused_with_the_unit() {
     let queue = Jobs::stopped(watch::channel(Arc::default()).1).queue("mail");
 
@@ -294,7 +266,7 @@ async fn a_date_in_another_unit_is_refused_with_the_unit() {
 
 #[tokio::test(start_paused = true)]
 async fn an_end_that_finds_no_room_for_its_jobs_is_a_failed_attempt() {
-    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let nodes = JobCluster::of(1).await;
     let jobs = &nodes.jobs[&NODE];
     let mut server = jobs.serve("mail", 1);
     let id = jobs.queue("mail").add("a", &()).attempts(1).await.unwrap().id;

@@ -55,7 +55,7 @@ use super::report::{
 use crate::backlog::{BacklogFeed, KeptByDiscord};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use apolo_base::log::debug;
-use apolo_base::model::{Checkpoint, Format, Sequence, Session, SessionNumber, when_woken};
+use apolo_base::model::{Checkpoint, Sequence, Session, SessionNumber, when_woken};
 use apolo_consensus::state::resharding::CallChanges;
 use apolo_consensus::state::{State, claims::BacklogNote};
 use apolo_discord::gateway::{
@@ -124,8 +124,6 @@ pub(crate) struct Deliverer {
     progress: ProgressPublisher,
     notices: mpsc::Sender<(Context, Notice)>,
     window: DeliveryWindow,
-    /// The format of the state, when the checkpoint was last read.
-    format: Format,
     tracker: Tracker,
     states: watch::Receiver<Arc<State>>,
     report_early: Arc<Notify>,
@@ -190,8 +188,7 @@ impl Deliverer {
         let shared = Arc::clone(&contexts.borrow_and_update());
         let wanted = bot.events();
         let has_backlog = shared.states.borrow().claims().total().is_some();
-        let format = shared.states.borrow().format();
-        let size = WindowSize::of(has_backlog, format);
+        let size = WindowSize::of(has_backlog);
         let checkpoint = Checkpoint { session, sequence: handled };
         let window = if unreported {
             DeliveryWindow::after_stop(checkpoint)
@@ -207,7 +204,6 @@ impl Deliverer {
             progress: ProgressPublisher::new(progress),
             notices,
             window,
-            format,
             tracker: Tracker::new(handled),
             states: shared.states.clone(),
             report_early,
@@ -359,7 +355,7 @@ impl Deliverer {
     }
 
     fn window_size(&self) -> WindowSize {
-        WindowSize::of(self.backlog.is_serving(), self.format)
+        WindowSize::of(self.backlog.is_serving())
     }
 
     fn has_room(&self) -> bool {
@@ -386,7 +382,6 @@ impl Deliverer {
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
     fn read_committed_checkpoint(&mut self) {
         let state = self.states.borrow_and_update();
-        self.format = state.format();
         let Some(shard) = state.shard(self.shared.shard) else { return };
         if self.window.note_committed(shard.checkpoint()) {
             self.guilds.committed(self.backlog.oldest_needed(self.window.committed()));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use apolo_base::hooks::{PlantedFault, is_planted};
-use apolo_base::model::{Checkpoint, Format, Sequence, SessionNumber};
+use apolo_base::model::{Checkpoint, Sequence, SessionNumber};
 
 /// How many items are taken from the queue at once. This is enough to spread the cost of a wake-up, and few enough that
 /// a finished handler is noticed soon.
@@ -73,24 +73,19 @@ enum OpenReplay {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum WindowSize {
     Plain,
-    /// On the cluster's gateway, while the next owner may have a version that knows no endless window.
-    WithBacklog,
+    /// On the cluster's gateway.
     Endless,
 }
 
 impl WindowSize {
-    pub(super) fn of(has_backlog: bool, format: Format) -> Self {
-        match (has_backlog, format >= Format::VOTER_LEASES) {
-            (false, _) => Self::Plain,
-            (true, false) => Self::WithBacklog,
-            (true, true) => Self::Endless,
-        }
+    pub(super) const fn of(has_backlog: bool) -> Self {
+        if has_backlog { Self::Endless } else { Self::Plain }
     }
 
     const fn ahead_max(self) -> u64 {
         match self {
             Self::Plain => AHEAD_MAX,
-            Self::WithBacklog | Self::Endless => AHEAD_WITH_BACKLOG_MAX,
+            Self::Endless => AHEAD_WITH_BACKLOG_MAX,
         }
     }
 
@@ -99,7 +94,7 @@ impl WindowSize {
         match self {
             Self::Plain => 1,
             // A backlog may keep the checkpoint far behind for good, which is no reason to report each step.
-            Self::WithBacklog | Self::Endless => AHEAD_REPORT,
+            Self::Endless => AHEAD_REPORT,
         }
     }
 }
@@ -301,7 +296,7 @@ impl DeliveryWindow {
 #[cfg(test)]
 mod tests {
     use super::{
-        WindowSize::{Endless, Plain, WithBacklog},
+        WindowSize::{Endless, Plain},
         *,
     };
 
@@ -331,33 +326,31 @@ mod tests {
 
     #[test]
     fn a_full_window_takes_nothing_until_a_commit() {
-        for (size, last) in [(Plain, 2_058), (WithBacklog, 4_106)] {
-            let mut window = running();
+        let size = Plain;
+        let mut window = running();
 
-            window.note_taken(Sequence(last));
-            window.note_taken(Sequence(11));
-            assert!(!window.has_room(size) && window.awaits_commit(size));
+        window.note_taken(Sequence(2_058));
+        window.note_taken(Sequence(11));
+        assert!(!window.has_room(size) && window.awaits_commit(size));
 
-            window.note_committed(at(1, 11));
-            assert!(window.has_room(size) && !window.awaits_commit(size));
-        }
+        window.note_committed(at(1, 11));
+        assert!(window.has_room(size) && !window.awaits_commit(size));
     }
 
     #[test]
     fn the_next_owner_marks_all_that_a_crashed_one_can_have_taken() {
-        for size in [Plain, WithBacklog] {
-            let mut crashed = running();
-            let full = (10..10_000).find(|taken| {
-                crashed.note_taken(Sequence(*taken));
-                !crashed.has_room(size)
-            });
-            let last = Sequence(full.unwrap() + crashed.batch_max() as u64);
+        let size = Plain;
+        let mut crashed = running();
+        let full = (10..10_000).find(|taken| {
+            crashed.note_taken(Sequence(*taken));
+            !crashed.has_room(size)
+        });
+        let last = Sequence(full.unwrap() + crashed.batch_max() as u64);
 
-            let next = DeliveryWindow::after_crash(at(1, 10), size);
+        let next = DeliveryWindow::after_crash(at(1, 10), size);
 
-            assert!(next.has_room(size));
-            assert!(next.is_redelivery(last) && !next.is_redelivery(last.next()));
-        }
+        assert!(next.has_room(size));
+        assert!(next.is_redelivery(last) && !next.is_redelivery(last.next()));
     }
 
     #[test]
@@ -430,7 +423,7 @@ mod tests {
 
     #[test]
     fn an_early_report_needs_a_filling_window_and_enough_progress() {
-        for (size, enough) in [(Plain, 11), (WithBacklog, 522)] {
+        for (size, enough) in [(Plain, 11), (Endless, 522)] {
             let mut window = running();
 
             window.note_taken(Sequence(521));
@@ -444,7 +437,7 @@ mod tests {
 
     #[test]
     fn early_reports_are_spaced_unless_events_wait_for_them() {
-        for (size, is_spaced) in [(Plain, false), (WithBacklog, false), (Endless, true)] {
+        for (size, is_spaced) in [(Plain, false), (Endless, true)] {
             let (mut window, now) = (running(), Instant::now());
             window.note_taken(Sequence(1_000));
 
@@ -456,14 +449,13 @@ mod tests {
     }
 
     #[test]
-    fn the_window_on_the_gateway_is_endless_once_every_node_knows_of_that() {
+    fn the_window_on_the_gateway_is_endless() {
         let mut window = running();
 
         window.note_taken(Sequence(1_000_000));
 
-        assert!(window.has_room(WindowSize::of(true, Format::VOTER_LEASES)));
-        assert!(!window.has_room(WindowSize::of(true, Format::RESHARDING)));
-        assert!(!window.has_room(WindowSize::of(false, Format::VOTER_LEASES)));
+        assert!(window.has_room(WindowSize::of(true)));
+        assert!(!window.has_room(WindowSize::of(false)));
     }
 
     #[test]

@@ -107,15 +107,11 @@ fn the_switch_under_load_is_exact_with_many_seeds() {
 }
 
 #[test]
-fn a_missing_typing_event_every_two_seconds_prevents_the_switch_only_beside_older_nodes() {
+fn a_missing_typing_event_every_two_seconds_does_not_prevent_the_switch() {
     for typing in [OLD, NEW] {
-        let switches = [Format::RESHARDING, Format::MAX].map(|format| {
-            Leader::in_format(format, false)
-                .run(|leader, round| leader.chats(round, typing))
-                .is_some()
-        });
+        let switch = Leader::new(false).run(|leader, round| leader.chats(round, typing));
 
-        assert_eq!(switches, [false, true]);
+        assert!(switch.is_some());
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::agent::ShardActivity;
 use apolo_base::model::{
-    Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardHealth, ShardId, ShardSet,
+    Checkpoint, LogIndex, Sequence, SessionNumber, ShardHealth, ShardId, ShardSet,
 };
 use apolo_consensus::state::{
     Command, ShardReport, State,
@@ -41,12 +41,7 @@ struct Leader {
 
 impl Leader {
     fn new(allows_repeats: bool) -> Self {
-        Self::in_format(Format::MAX, allows_repeats)
-    }
-
-    fn in_format(format: Format, allows_repeats: bool) -> Self {
         let (mut state, now) = (with_side_set(), Instant::now());
-        state.apply(LogIndex(state.applied().0 + 1), Command::RaiseFormat(format));
         // So many guilds have Discord's largest buffer.
         let counted = |(shard, held): (_, &apolo_consensus::state::Shard)| ShardReport {
             health: Some(ShardHealth { guild_count: 1_000, ..held.health() }),

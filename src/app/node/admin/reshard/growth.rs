@@ -125,7 +125,6 @@ impl Retries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use apolo_base::model::Format;
     use apolo_consensus::state::fixtures::{with_limits, with_side_set};
 
     #[test]
@@ -160,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_with_each_abort_up_to_a_day() {
-        let (begun, aborted) = (with_side_set(), with_limits(Format::MAX, 900));
+        let (begun, aborted) = (with_side_set(), with_limits(900));
         let (mut retries, mut now) = (Retries::default(), Instant::now());
 
         for hours in [1, 2, 4, 8, 16, 24, 24] {

@@ -7,7 +7,7 @@ mod plan;
 
 use tokio::sync::watch;
 
-use crate::app::node::intents::quiet_intents;
+use crate::app::node::intents::QUIET;
 use apolo_base::model::{ShardSet, ShardStatus, UnixMillis};
 use apolo_consensus::state::{
     ClusterConfig, Command, Outcome, Shard, State,
@@ -48,7 +48,7 @@ impl ReshardAdmin {
         let from = state.cluster_config().ok_or_else(unknown)?;
         let total = request.total.unwrap_or(from.total);
         let adds_quiet = self.learns_intents && total != from.total;
-        let kept = from.intents | if adds_quiet { quiet_intents(&state) } else { 0 };
+        let kept = from.intents | if adds_quiet { QUIET } else { 0 };
         let intents = request.intents.unwrap_or(kept);
         let to = ClusterConfig { total, intents, ..from };
         let nodes = self.resharder.facts(&state).await;
@@ -79,10 +79,7 @@ impl ReshardAdmin {
         let nodes = self.resharder.facts(&self.resharder.state()).await;
         plan::plan(&self.resharder.state(), more, &nodes).map_err(RequestError::Conflict)?;
         let options = ReshardRequest::default().options().map_err(RequestError::Malformed)?;
-        let to = ClusterConfig {
-            intents: from.intents | quiet_intents(&self.resharder.state()),
-            ..from
-        };
+        let to = ClusterConfig { intents: from.intents | QUIET, ..from };
         self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
         Ok(self.resharder.state().resharding().last)
     }

@@ -1,7 +1,7 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
 use apolo_base::model::{
-    DISCORD_GUILDS_PER_SHARD_MAX, Format, ShardTotal, shard_for_guild, shard_multiple, whole_millis,
+    DISCORD_GUILDS_PER_SHARD_MAX, ShardTotal, shard_for_guild, shard_multiple, whole_millis,
 };
 use apolo_consensus::state::{ClusterConfig, State};
 use apolo_ports::api::ReshardPlan;
@@ -16,7 +16,7 @@ pub(super) const REPLACED: &str = "Discord has closed a shard with 4010 or 4011,
 
 /// Whether the new shards replace the old ones at once, because Discord has closed one of those.
 pub(super) fn replaces(state: &State, to: ClusterConfig) -> bool {
-    state.is_mended_by(to.total) && state.format() >= Format::AUTO_RESHARDING
+    state.is_mended_by(to.total)
 }
 
 /// The plan, or the reason for a refusal. `nodes` has the name of each running node, and its answer.
@@ -53,13 +53,6 @@ pub(super) fn plan(
             ));
         }
         None => {}
-    }
-    if state.format() < Format::RESHARDING {
-        return Err(format!(
-            "the cluster writes data format {}, and this needs {}; `apolo status` names the nodes to update",
-            state.format(),
-            Format::RESHARDING
-        ));
     }
     check_total(state, to.total)?;
     if let Some(problem) = needs_other_intents(state, to.intents) {
@@ -118,7 +111,7 @@ pub(in crate::app::node) fn identifies_left(
 ) -> Result<u32, String> {
     let ledger = state.ledger();
     if state.has_outgrown_shards() && !state.has_refused_total() && !replaces {
-        return Err("a shard has too many guilds: choose more shards, or below data format 10, restart with --new-sessions and run `apolo unhalt`".to_owned());
+        return Err("a shard has too many guilds: choose more shards".to_owned());
     }
     if !replaces && let Some(halt) = ledger.halted() {
         return Err(format!(
@@ -169,13 +162,12 @@ mod tests {
             let to = ClusterConfig { application: ApplicationId(42), total, intents: 1 };
             plan(state, to, &[("node-1".to_owned(), facts)]).err().unwrap_or_default()
         };
-        let state = with_limits(Format::RESHARDING, 900);
+        let state = with_limits(900);
         assert_eq!(refusal(&state, 3, Some(fine.clone())), "");
 
         for (said, cause) in [
             (refusal(&with_side_set(), 4, None), "--abort"),
-            (refusal(&with_limits(Format::CLAIMS, 900), 3, None), "data format 8"),
-            (refusal(&with_limits(Format::RESHARDING, 4), 3, None), "only 4 are left"),
+            (refusal(&with_limits(4), 3, None), "only 4 are left"),
             (refusal(&state, 3, None), "node-1 does not answer"),
             (refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine })), "free disk"),
         ] {

@@ -25,7 +25,7 @@ use crate::app::node::{
 };
 use apolo_base::config::Config;
 use apolo_base::log::{info, warn};
-use apolo_base::model::{Format, HealthStatus, NodeId, UnixMillis};
+use apolo_base::model::{HealthStatus, NodeId, UnixMillis};
 use apolo_base::vital::vital;
 use apolo_consensus::lease::OwnLease;
 use apolo_consensus::raft::{Leadership, RaftHandle};
@@ -124,26 +124,20 @@ impl HealthRounds {
     async fn run(mut self) {
         let mut last = Instant::now();
         loop {
-            // 1. Ask the others. Older nodes can't tell their part.
+            // 1. Ask the others.
             let (began, state) = (Instant::now(), self.state());
             let ends = self.raft.beat().next(ROUND);
-            let hears_all = state.format() >= Format::VOTER_LEASES || state.nodes().len() == 1;
-            if hears_all {
-                self.ask(&state, began).await;
-            } else {
-                self.monitor.interactions.table().clear();
-            }
+            self.ask(&state, began).await;
             // 2. Judge. After a pause of its own, this node knows nothing about the others for one round.
             let now = Instant::now();
             let was_paused = now - std::mem::replace(&mut last, now) > 3 * ROUND;
-            if was_paused || !hears_all {
+            if was_paused {
                 self.listening.clear();
             }
             self.monitor.own_deploys().forget_old_crashes(&self.monitor.replacing(now), now);
             let commands = self.judge_commands(now);
-            let commands = if hears_all { commands } else { None };
             self.judge_bot_shards(commands.is_some(), now);
-            let cluster = self.observe(commands, hears_all, now);
+            let cluster = self.observe(commands, now);
             self.monitor.known().silent_copies = cluster.silent_copies();
             let mut troubles = cluster.troubles();
             let state = self.state();
@@ -208,12 +202,7 @@ impl HealthRounds {
         known.figures = judged;
     }
 
-    fn observe(
-        &mut self,
-        commands: Option<CommandsView>,
-        hears_all: bool,
-        now: Instant,
-    ) -> ObservedCluster {
+    fn observe(&mut self, commands: Option<CommandsView>, now: Instant) -> ObservedCluster {
         let state = self.state();
         let nodes = self.observe_nodes(&state, now);
         let (reach, has_lease) = (self.raft.reach(), self.lease.holds());
@@ -226,8 +215,7 @@ impl HealthRounds {
                 state.nodes().get(&leader).is_none_or(|it| !reach.missing.contains_key(&it.name))
             }),
         };
-        let awaits_bot =
-            self.uses_gateway() || hears_all && nodes.iter().any(|node| node.signs.awaits_bot);
+        let awaits_bot = self.uses_gateway() || nodes.iter().any(|node| node.signs.awaits_bot);
         let is_missed = self.botless_since.is_some_and(|since| now - since >= ABSENT_FROM);
         let claims = claim_statuses(&state);
         self.monitor.known().doubted.observe(&claims, is_missed, now);

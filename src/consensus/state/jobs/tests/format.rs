@@ -87,7 +87,7 @@ fn a_job_that_kills_its_process_fails_alone() {
 
 #[test]
 fn a_log_of_format_7_keeps_its_meaning_for_suspects() {
-    assert_eq!(left_beside_a_killer(Format::JOBS, 7).len(), 16);
+    assert_eq!(left_beside_a_killer(Format(7), 7).len(), 16);
 }
 
 #[test]

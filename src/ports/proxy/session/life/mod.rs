@@ -362,20 +362,18 @@ impl SessionLife {
         }
     }
 
-    /// Takes the answer to the last ping. [`BotDisconnect::Stopping`] means that none has come in time. `can_lend` says
-    /// whether the owners could lend events to a process that has handed over.
+    /// Takes the answer to the last ping. [`BotDisconnect::Stopping`] means that none has come in time.
     pub(super) fn answer(
         &mut self,
         cause: PingCause,
         answer: Result<(), BotDisconnect>,
-        can_lend: bool,
     ) -> EndStep {
         use BotDisconnect::{Done, Gone, Stopping};
         match (cause, answer) {
             (PingCause::Takeover, Err(Done)) => EndStep::EndClaim(LastMessage::Release, Err(Done)),
             (PingCause::Takeover, Err(Gone)) => EndStep::EndClaim(LastMessage::Crashed, Err(Gone)),
             (PingCause::Takeover, _) => {
-                let assists = self.has_started() && answer.is_ok() && can_lend;
+                let assists = self.has_started() && answer.is_ok();
                 self.phase = Phase::Assisting;
                 self.waits_since = None;
                 // Without an answer, the process may have unread events that would come again if the claim returned. So

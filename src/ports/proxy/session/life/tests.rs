@@ -39,7 +39,7 @@ fn with_claim() -> impl Iterator<Item = SessionLife> {
 /// A session that has handed over, from each of these phases.
 fn assisting() -> impl Iterator<Item = SessionLife> {
     with_claim().map(|mut life| {
-        life.answer(PingCause::Takeover, Ok(()), true);
+        life.answer(PingCause::Takeover, Ok(()));
         life
     })
 }
@@ -102,24 +102,17 @@ fn the_answer_to_the_last_ping_decides_the_second_step() {
         (PingCause::Fallback, Err(Gone), StopAssisting(Err(Gone))),
     ] {
         for mut life in with_claim() {
-            assert_eq!(
-                life.answer(cause, answer, true),
-                step,
-                "{cause:?} and {answer:?} in {life:?}"
-            );
+            assert_eq!(life.answer(cause, answer), step, "{cause:?} and {answer:?} in {life:?}");
         }
     }
 }
 
 #[test]
 fn only_a_process_that_has_started_gets_events_after_a_takeover() {
-    let assists = |can_lend| -> Vec<_> {
-        let steps = with_claim().map(|mut life| life.answer(PingCause::Takeover, Ok(()), can_lend));
-        steps.map(|step| step == HandOver(LastMessage::Assist)).collect()
-    };
+    let steps = with_claim().map(|mut life| life.answer(PingCause::Takeover, Ok(())));
 
-    assert_eq!(assists(true), [false, false, false, false, false, true, true]);
-    assert_eq!(assists(false), [false; 7]);
+    let assists: Vec<_> = steps.map(|step| step == HandOver(LastMessage::Assist)).collect();
+    assert_eq!(assists, [false, false, false, false, false, true, true]);
     assert!(assisting().all(|life| life.is_assisting() && !life.awaits_ready()));
 }
 
@@ -227,7 +220,7 @@ fn an_outranked_client_ends_its_claim_and_does_not_assist() {
         (Err(Gone), Err(Gone)),
     ] {
         for mut life in with_claim() {
-            let step = life.answer(PingCause::Outranked, answer, true);
+            let step = life.answer(PingCause::Outranked, answer);
 
             assert_eq!(step, EndClaim(LastMessage::Release, result));
             assert!(!life.is_assisting());
@@ -243,7 +236,7 @@ fn a_displaced_process_goes_on_without_ready_only_if_it_can_and_has_read_its_eve
         for mut life in with_claim() {
             let phase = life.phase();
             life.interrupt(Interruption::Takeover, EndFacts { can_go_on, ..READING });
-            life.answer(PingCause::Takeover, answer, true);
+            life.answer(PingCause::Takeover, answer);
 
             life.interrupt(Interruption::ClaimLost, IDLE);
 
@@ -256,7 +249,7 @@ fn a_displaced_process_goes_on_without_ready_only_if_it_can_and_has_read_its_eve
 fn a_displaced_process_waits_for_its_ready_listeners_again_only_if_it_had_not_started() {
     let unstarted = with_claim().map(|mut life| {
         life.interrupt(Interruption::Takeover, IDLE);
-        life.answer(PingCause::Takeover, Ok(()), true);
+        life.answer(PingCause::Takeover, Ok(()));
         life.interrupt(Interruption::ClaimLost, IDLE);
         life.left_unstarted()
     });

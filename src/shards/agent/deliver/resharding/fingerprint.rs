@@ -24,15 +24,10 @@ pub(super) fn is_answer(name: &str) -> bool {
 ///
 /// Nodes of different versions compare these, so the hash of an event changes only with the data format.
 pub fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
-    hash_event(name, json, intents, true).map(|hash| EventTag::of_name(name).put_into(hash))
+    hash_event(name, json, intents).map(|hash| EventTag::of_name(name).put_into(hash))
 }
 
-/// The fingerprint below data format 10.
-pub(super) fn untagged_fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
-    hash_event(name, json, intents, false)
-}
-
-fn hash_event(name: &str, json: &str, [old, new]: [Intents; 2], sorts_keys: bool) -> Option<u64> {
+fn hash_event(name: &str, json: &str, [old, new]: [Intents; 2]) -> Option<u64> {
     if is_answer(name) || matches!(name, "READY" | "RESUMED") {
         return None;
     }
@@ -54,7 +49,7 @@ fn hash_event(name: &str, json: &str, [old, new]: [Intents; 2], sorts_keys: bool
     hash.update(name.as_bytes());
     if fields.is_empty() {
         let data = data_within(json).unwrap_or_default();
-        let sorted = if sorts_keys { with_sorted_keys(data) } else { None };
+        let sorted = with_sorted_keys(data);
         hash.update(sorted.as_deref().unwrap_or(data.as_bytes()));
     }
     fields.iter().filter_map(|field| field_of(json, field)).for_each(|value| hash.update(value));
@@ -89,11 +84,10 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_keeps_its_value_in_each_format() {
-        let values = [untagged_fingerprint, fingerprint]
-            .map(|hash| hash("X", r#"{"d":{"b":1,"a":2}}"#, [Intents::all(); 2]));
+    fn a_fingerprint_keeps_its_value() {
+        let value = fingerprint("X", r#"{"d":{"b":1,"a":2}}"#, [Intents::all(); 2]);
 
-        assert_eq!(values, [Some(0x637b_0bf7_6246_7b0d), Some(0x0058_3d24_6a52_695d)]);
+        assert_eq!(value, Some(0x0058_3d24_6a52_695d));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use tokio::{
 
 use self::{
     calls::OldCalls,
-    fingerprint::{fingerprint, is_answer, untagged_fingerprint},
+    fingerprint::{fingerprint, is_answer},
     pause::{Pause, PauseStage},
 };
 use super::{Deliverer, FenceClosed};
@@ -173,11 +173,10 @@ impl Deliverer {
         sequence: Sequence,
     ) -> bool {
         let role = &mut self.role;
-        if let Some(sets) = role.current.compared {
+        if let Some(intents) = role.current.compared {
             let at = Instant::now();
             role.last_answer = if is_answer(name) { Some(at) } else { role.last_answer };
-            let hash = if sets.is_tagged { fingerprint } else { untagged_fingerprint };
-            let fingerprint = hash(name, json, sets.intents);
+            let fingerprint = fingerprint(name, json, intents);
             role.tapped.extend(fingerprint.map(|fingerprint| TappedEvent {
                 name: EventName::new(name),
                 fingerprint,

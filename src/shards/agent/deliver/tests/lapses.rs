@@ -111,9 +111,7 @@ async fn events_for_the_gateway_go_on_while_nothing_is_committed() {
     let backlogs = Backlogs::new(1 << 20, watch::Sender::default().subscribe());
     let backlog = backlogs.open((ShardId(0), ShardTotal::ONE, EPOCH), Checkpoint::default());
     backlogs.serve(true);
-    let (mut shard, mut state) = (LeasedShard::start(Some(backlog)), owned());
-    state.apply(LogIndex(5), Command::RaiseFormat(Format::VOTER_LEASES));
-    shard.states.send_replace(Arc::new(state));
+    let mut shard = LeasedShard::start(Some(backlog));
 
     for sequence in HANGING + 1..5_000 {
         shard.event(sequence, 1);
