@@ -322,7 +322,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "format-max",
         env: &["APOLO_FORMAT_MAX"],
         placeholder: "NUMBER",
-        help: "Newest data format that the cluster may write; a lower one lets it go back to an older apolo [default: the newest that all nodes read]",
+        help: "Newest data format that the cluster may write; 13 lets it go back to apolo 0.7.0 [default: the newest that all nodes read]",
         expected: "the number under `format` in `apolo status --json`, or the next one",
         default: None,
         scope: Scope::Node,

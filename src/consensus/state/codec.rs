@@ -41,8 +41,8 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
     Ok(command)
 }
 
-/// A state as bytes, in the form that its cluster writes: its version is the format's number. An older version ends
-/// earlier, before fields that are still empty.
+/// A state as bytes, in the form that its cluster writes: its version is the format's number, and at least
+/// [`Format::MIN`]. An older version ends earlier, before fields that are still empty.
 #[must_use]
 pub fn encode_state(state: &State) -> Vec<u8> {
     // A state may be large, and a buffer that grows while it is filled takes up to three times as much memory.
@@ -58,7 +58,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
 ///
 /// Those of `to`.
 pub fn write_state(state: &State, to: &mut dyn Write) -> io::Result<()> {
-    let version = state.format().0;
+    let version = state.format().max(Format::MIN).0;
     let end = missing(version).expect("a format that is written can be read");
     let mut to = BufWriter::with_capacity(PIECE_BYTES, to);
     to.write_all(&[version])?;

@@ -84,11 +84,8 @@ pub trait Operations: Send + Sync {
         not_yet(String::from)
     }
 
-    /// A backup taken at one moment, in at most this version. By default, the cluster's data format decides.
-    fn backup(
-        &self,
-        _version_max: Option<u32>,
-    ) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
+    /// A backup taken at one moment.
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
         not_yet(RequestError::Unavailable)
     }
 

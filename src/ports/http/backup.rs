@@ -1,19 +1,13 @@
 //! Backups of the key-value data, and their restore.
 
-use std::num::NonZeroU32;
-
 use axum::{
     Json, Router,
     body::{Body, Bytes},
-    extract::{
-        Path, Query,
-        rejection::{JsonRejection, QueryRejection},
-    },
+    extract::{Path, rejection::JsonRejection},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use serde::Deserialize;
 
 use super::{
     kv,
@@ -34,25 +28,12 @@ pub(super) fn routes() -> Router<Shared> {
     bounded(routes, CHUNK_BYTES_MAX, StatusCode::PAYLOAD_TOO_LARGE)
 }
 
-#[derive(Deserialize)]
-struct BackupQuery {
-    /// The newest version of the file that the caller reads.
-    version: Option<NonZeroU32>,
-}
-
 /// Returns a backup. This needs the same permission as changes.
-async fn backup(
-    (shared, kind, headers): CallerContext,
-    query: Result<Query<BackupQuery>, QueryRejection>,
-) -> Response {
+async fn backup((shared, kind, headers): CallerContext) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }
-    let version_max = match query {
-        Ok(query) => query.version.map(NonZeroU32::get),
-        Err(error) => return kv::refused(RequestError::Malformed(error.body_text())),
-    };
-    match shared.0.source.operations().backup(version_max).await {
+    match shared.0.source.operations().backup().await {
         Ok(bytes) => {
             let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
             (content_type, Body::from_stream(bytes)).into_response()

@@ -35,20 +35,19 @@ mod write;
 
 pub use jobs::{BackupJobs, JobCounts, JobsHeader, decode_jobs};
 pub use read::{Backup, BackupError, read};
-pub use write::{frames, frames_up_to, frames_with_jobs};
+pub use write::frames;
 
 use serde::{Deserialize, Serialize};
 
-use apolo_base::model::{ClusterId, Format, UnixMillis};
+use apolo_base::model::{ClusterId, UnixMillis};
 
 /// The newest version of the format.
 pub const VERSION: u32 = 2;
 
-/// The version of a file without jobs, schedules and settings of queues, which every apolo can restore.
+/// The version of a file without jobs, schedules and settings of queues.
 pub const VERSION_WITHOUT_JOBS: u32 = 1;
 
-/// Follows apolo's version in the header of a file that leaves out jobs. Version 1 has no room for another field, and
-/// every release shows this one.
+/// Follows apolo's version in the header of a file in which an earlier release has left out the jobs.
 const JOBS_LEFT_OUT: &str = "+without-jobs";
 
 /// The longest file, in bytes. All data that a cluster can store fits, because an entry or a job is smaller in a file
@@ -134,15 +133,6 @@ impl BackupCounts {
 struct BackupTrailer {
     chunks: u32,
     digest: [u8; 32],
-}
-
-/// The newest version for a caller that names none: the one that every release which can run this cluster restores.
-///
-/// The commands of 0.1.0 all send the same request, although some read only version 1. None of them reads more than
-/// version 2, so a later version must be asked for.
-#[must_use]
-pub fn default_version(format: Format) -> u32 {
-    if format < Format::JOB_EXTENSIONS { VERSION_WITHOUT_JOBS } else { 2 }
 }
 
 /// The digest of a file without chunks. The chunks are added to it.

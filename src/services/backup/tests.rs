@@ -54,7 +54,7 @@ fn small() -> KvState {
 }
 
 fn file(user: &KvState) -> Vec<u8> {
-    frames(user, cluster(), MADE_AT).collect::<Vec<_>>().concat()
+    frames(user, &JobsState::default(), cluster(), MADE_AT).collect::<Vec<_>>().concat()
 }
 
 fn items(backup: &Backup<'_>) -> Vec<BackupItem> {
@@ -92,11 +92,11 @@ fn a_file_of_version_1_is_still_read() {
 
     assert_eq!(backup.header.apolo, "0.1.0");
     assert_eq!(items(&backup), small().items().collect::<Vec<_>>());
-    assert_eq!(file_of_first_release(None), golden);
+    assert_eq!(file_of_first_release(&JobsState::default()), golden);
 }
 
 /// What is written today, with the version of apolo that has made the golden files.
-fn file_of_first_release(jobs: Option<&JobsState>) -> Vec<u8> {
+fn file_of_first_release(jobs: &JobsState) -> Vec<u8> {
     let header = BackupHeader { apolo: "0.1.0".to_owned(), ..header(&small(), cluster(), MADE_AT) };
     encode(header, &small(), jobs).collect::<Vec<_>>().concat()
 }
@@ -121,7 +121,7 @@ fn with_jobs(data: &[u8], delays_ms: &[u64]) -> State {
 }
 
 fn file_with_jobs(state: &State) -> Vec<u8> {
-    frames_with_jobs(&small(), Some(state.jobs()), cluster(), MADE_AT).collect::<Vec<_>>().concat()
+    frames(&small(), state.jobs(), cluster(), MADE_AT).collect::<Vec<_>>().concat()
 }
 
 fn assert_has_jobs_of(state: &State, bytes: &[u8]) {
@@ -137,7 +137,7 @@ fn a_file_of_version_2_is_still_read() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/backup/backup-v2.apolo");
     let (golden, state) = (std::fs::read(path).unwrap(), with_jobs(b"[1]", &[0, 500]));
 
-    assert_eq!(file_of_first_release(Some(state.jobs())), golden);
+    assert_eq!(file_of_first_release(state.jobs()), golden);
     assert_has_jobs_of(&state, &golden);
     let counts = JobCounts { jobs: 2, schedules: 1, limited_queues: 1 };
     assert_eq!(read(&golden).unwrap().jobs.unwrap().header.counts, counts);
@@ -151,36 +151,14 @@ fn many_jobs_and_long_ones_are_split_into_parts_that_can_be_restored() {
 }
 
 #[test]
-fn a_backup_without_jobs_can_be_restored_by_an_older_apolo() {
-    assert_eq!(file_with_jobs(&State::default()), file(&small()));
-}
+fn a_file_in_which_an_earlier_release_has_left_out_the_jobs_says_so() {
+    for (apolo, lacks_jobs) in [("0.7.0+without-jobs", true), ("0.7.0", false)] {
+        let header =
+            BackupHeader { apolo: apolo.to_owned(), ..header(&small(), cluster(), MADE_AT) };
+        let bytes = encode(header, &small(), &JobsState::default()).collect::<Vec<_>>().concat();
 
-#[test]
-fn a_file_is_no_newer_than_its_reader_and_says_if_it_lacks_jobs() {
-    let (busy, idle) = (with_jobs(b"1", &[0]), State::default());
-    let only_scheduled = with_jobs(b"1", &[]);
-    for (state, version_max, version, lacks_jobs) in [
-        (&busy, 1, 1, true),
-        (&only_scheduled, 1, 1, true),
-        (&busy, 2, 2, false),
-        (&busy, 3, 2, false),
-        (&idle, 1, 1, false),
-        (&idle, 2, 1, false),
-    ] {
-        let (header, pieces) = frames_up_to(version_max, state, cluster(), MADE_AT);
-        let bytes = pieces.collect::<Vec<_>>().concat();
-
-        assert!(bytes.starts_with(&preamble(version)), "up to {version_max}");
-        assert_eq!(read(&bytes).unwrap().header, header);
-        assert_eq!(header.lacks_jobs(), lacks_jobs, "up to {version_max}");
+        assert_eq!(read(&bytes).unwrap().header.lacks_jobs(), lacks_jobs);
     }
-}
-
-#[test]
-fn a_cluster_that_can_be_rolled_back_writes_version_1_by_default() {
-    let formats = [Format::FIRST, Format(7), Format(8), Format::MAX];
-
-    assert_eq!(formats.map(default_version), [1, 1, 2, 2]);
 }
 
 #[test]
@@ -215,9 +193,10 @@ fn assert_each_bit_counts(bytes: &[u8]) {
 #[test]
 fn parts_that_are_left_out_twice_there_or_of_another_file_are_noticed() {
     let many: Vec<_> = (0..3_000).map(|nth| put(&format!("{nth:04}"), &[7; 64], None)).collect();
-    let pieces: Vec<_> = frames(&keeping(many), cluster(), MADE_AT).collect();
+    let pieces: Vec<_> =
+        frames(&keeping(many), &JobsState::default(), cluster(), MADE_AT).collect();
     assert!(pieces.len() >= 5, "{}", pieces.len());
-    let other: Vec<_> = frames(&small(), cluster(), UnixMillis(1)).collect();
+    let other: Vec<_> = frames(&small(), &JobsState::default(), cluster(), UnixMillis(1)).collect();
     let of =
         |order: &[usize]| order.iter().flat_map(|nth| pieces[*nth].to_vec()).collect::<Vec<_>>();
 
@@ -245,7 +224,7 @@ fn no_length_in_a_file_is_believed() {
     let long = frame(FrameKind::Header, &[0; SHORT_BYTES_MAX + 1]);
     let bytes = [&preamble(VERSION)[..], &long].concat();
     assert!(matches!(read(&bytes), Err(BackupError::Malformed { .. })));
-    let first = frames(&small(), cluster(), MADE_AT).next().unwrap();
+    let first = frames(&small(), &JobsState::default(), cluster(), MADE_AT).next().unwrap();
     // A value that claims to have 4 GiB.
     let chunk = frame(FrameKind::Chunk, b"\x00\x01n\x01k\xff\xff\xff\xff\x0f");
     let read = read(&[&first[..], &chunk].concat()).map(|_| ());

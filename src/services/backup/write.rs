@@ -3,58 +3,32 @@
 use bytes::Bytes;
 
 use super::{
-    BackupCounts, BackupHeader, BackupTrailer, FRAME, FrameKind, JOBS_LEFT_OUT, JobCounts,
-    JobsHeader, MAGIC, PREAMBLE, VERSION, VERSION_WITHOUT_JOBS, jobs::parts, seed,
+    BackupCounts, BackupHeader, BackupTrailer, FRAME, FrameKind, JobCounts, JobsHeader, MAGIC,
+    PREAMBLE, VERSION, VERSION_WITHOUT_JOBS, jobs::parts, seed,
 };
 use apolo_base::model::{ClusterId, UnixMillis};
 use apolo_consensus::state::{
-    State,
     jobs::JobsState,
     kv::{KvState, Value, chained},
 };
 
-/// Returns the bytes of a backup of the key-value data alone. See [`frames_with_jobs`].
-pub fn frames(
-    user: &KvState,
-    cluster: ClusterId,
-    made_at: UnixMillis,
-) -> impl Iterator<Item = Bytes> {
-    frames_with_jobs(user, None, cluster, made_at)
-}
-
 /// Returns the bytes of a backup, in pieces of about a chunk. Each takes about a millisecond. The first one takes
 /// longer, because all keys and jobs are counted.
-pub fn frames_with_jobs(
+pub fn frames(
     user: &KvState,
-    jobs: Option<&JobsState>,
+    jobs: &JobsState,
     cluster: ClusterId,
     made_at: UnixMillis,
 ) -> impl Iterator<Item = Bytes> {
     encode(header(user, cluster, made_at), user, jobs)
 }
 
-/// Returns the header and the bytes of a backup whose version is at most `version_max`. If that leaves out jobs, the
-/// header says so.
-pub fn frames_up_to(
-    version_max: u32,
-    state: &State,
-    cluster: ClusterId,
-    made_at: UnixMillis,
-) -> (BackupHeader, impl Iterator<Item = Bytes>) {
-    let mut header = header(state.kv(), cluster, made_at);
-    let jobs = (version_max > VERSION_WITHOUT_JOBS).then(|| state.jobs());
-    if jobs.is_none() && state.jobs().saved(state.kv().now_ms(), made_at).next().is_some() {
-        header.apolo.push_str(JOBS_LEFT_OUT);
-    }
-    (header.clone(), encode(header, state.kv(), jobs))
-}
-
 pub(super) fn encode(
     header: BackupHeader,
     user: &KvState,
-    jobs: Option<&JobsState>,
+    jobs: &JobsState,
 ) -> impl Iterator<Item = Bytes> {
-    let jobs = jobs.and_then(|jobs| job_frames(jobs, user.now_ms(), header.made_at));
+    let jobs = job_frames(jobs, user.now_ms(), header.made_at);
     let header = postcard::to_stdvec(&header).expect("it serializes");
     let version = if jobs.is_some() { VERSION } else { VERSION_WITHOUT_JOBS };
     let mut end = Some(BackupTrailer { chunks: 0, digest: seed(&header) });

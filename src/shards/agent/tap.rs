@@ -40,7 +40,7 @@ pub(crate) struct SentProbe {
 /// What a shard has to do for a resharding.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct TapOrders {
-    /// Set while the events of both sets are compared.
+    /// The intents of the old shards and of the new ones, while the events of both are compared.
     pub(super) compared: Option<[Intents; 2]>,
     /// The pause that a live shard has to keep.
     pub(super) pause: Option<LogIndex>,

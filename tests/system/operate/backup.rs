@@ -269,19 +269,15 @@ async fn a_new_cluster_gets_the_reminders_and_schedules_of_the_lost_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_for_an_older_release_says_that_it_leaves_out_the_jobs() {
+async fn a_backup_has_the_jobs_and_no_flag_leaves_them_out() {
     let (cluster, directory) = (Cluster::of(1, SHARDS).await, TempDir::new().unwrap());
     let added = cluster.apolo(0, &["jobs", "add", "mail", "welcome"]).await;
     assert!(added.status.success(), "{}", said(&added));
 
-    for (version, has_jobs) in [("1", false), ("2", true)] {
-        let file = directory.path().join(version);
-        let made = done(&cluster, 0, &["backup", "--file-version", version], &file).await;
-        let checked = done(&cluster, 0, &["restore", "--check"], &file).await;
+    let made = done(&cluster, 0, &["backup"], &directory.path().join("file")).await;
+    let refused = cluster.apolo(0, &["backup", "--file-version", "1", "-"]).await;
 
-        assert!(checked.contains(&format!("format version {version}")), "{checked}");
-        for said in [made, checked] {
-            assert_eq!(said.contains("leaves out the jobs"), !has_jobs, "{said}");
-        }
-    }
+    assert!(made.contains("with 1 job and 0 schedules"), "{made}");
+    assert_eq!(refused.status.code(), Some(64));
+    assert!(said(&refused).contains("leave it out"), "{}", said(&refused));
 }

@@ -17,14 +17,9 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{
-    CommandFailure,
-    client::ApiClient,
-    configure::{configure, warn},
-    output::say_bytes,
-};
+use super::{CommandFailure, client::ApiClient, configure::configure, output::say_bytes};
 use apolo_base::config::ClientFlags;
-use apolo_services::backup::{FILE_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, read};
+use apolo_services::backup::{FILE_BYTES_MAX, read};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -32,9 +27,6 @@ The file holds all key-value data (values, counters and leaderboards), jobs,
 schedules and limits of queues as they were at one moment, with every change
 that was answered before. The cluster keeps running. Only your user can read
 the file (mode 0600). It is not encrypted.
-
-While the cluster's data format is 7 or lower, the file has version 1, so that
-it can be restored after a roll-back. That version holds only key-value data.
 
 It does not hold the state of the cluster itself: assignments, sessions,
 checkpoints, used identifies, members, certificates, join tokens and held locks.
@@ -56,9 +48,8 @@ pub(super) struct Arguments {
     /// Replace an existing file
     #[arg(long)]
     force: bool,
-    /// Newest version of the file: 1 for every release, or 2 with jobs
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(VERSION)))]
-    file_version: Option<u32>,
+    #[arg(long = "file-version", hide = true, value_parser = refuse_file_version)]
+    _file_version: Option<String>,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
@@ -67,7 +58,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { file, force, file_version, json, flags } = arguments;
+    let Arguments { file, force, json, flags, .. } = arguments;
     let to_stdout = file.as_os_str() == "-";
     if to_stdout && io::stdout().is_terminal() {
         return Err(CommandFailure::usage("a backup is binary, and stdout is a terminal")
@@ -77,27 +68,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         file::check(&file, force)?;
     }
     let client = ApiClient::new(&configure(flags)?)?;
-    let path =
-        file_version.map_or_else(|| "backup".to_owned(), |it| format!("backup?version={it}"));
     let bar = spinner();
-    let bytes = client.download(&path, FILE_BYTES_MAX, |seen| bar.set_position(seen)).await;
+    let bytes = client.download("backup", FILE_BYTES_MAX, |seen| bar.set_position(seen)).await;
     bar.finish_and_clear();
     let bytes = bytes?;
     let backup = read(&bytes).map_err(|error| {
         CommandFailure::failed(format!("the backup arrived incomplete or damaged: {error}"))
             .help("Nothing was written. Try again, or ask another node.")
     })?;
-    if file_version == Some(VERSION_WITHOUT_JOBS) && backup.jobs.is_some() {
-        return Err(CommandFailure::failed(
-            "the node is too old to leave the jobs out of a backup",
-        )
-        .help("Nothing was written. Ask an updated node, or omit --file-version."));
-    }
-    if backup.header.lacks_jobs() {
-        warn(
-            "this backup has version 1, which leaves out the jobs and schedules; --file-version 2 includes them",
-        );
-    }
     if to_stdout {
         say_bytes(&bytes)?;
     } else {
@@ -112,6 +90,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         return Ok(());
     }
     say_bytes(text.as_bytes())
+}
+
+fn refuse_file_version(_: &str) -> Result<String, &'static str> {
+    Err("this flag is gone: leave it out. Every release from 0.2.0 on restores the file")
 }
 
 fn spinner() -> ProgressBar {

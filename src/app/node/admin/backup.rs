@@ -11,7 +11,6 @@ use tokio::{
 };
 
 use super::kv::unread;
-use apolo_base::log::warn;
 use apolo_base::model::UnixMillis;
 use apolo_consensus::raft::{ProposeError, RaftHandle};
 use apolo_consensus::state::{
@@ -19,7 +18,7 @@ use apolo_consensus::state::{
     kv::{Restore, RestoreStep, Restored},
 };
 use apolo_ports::api::{BackupStream, RequestError};
-use apolo_services::backup::{default_version, frames_up_to};
+use apolo_services::backup::frames;
 use apolo_services::kv::{Consistency, Kv};
 
 /// How many backups can be made at the same time. Each uses a thread, and keeps its state in memory until it is read.
@@ -44,10 +43,7 @@ const RETRY: Duration = Duration::from_millis(20);
 ///
 /// The backup is encoded on a thread of its own, as fast as it is read. Writes continue in the meantime, because the
 /// state is an immutable snapshot.
-pub(in crate::app::node) async fn backup(
-    kv: &Kv,
-    version_max: Option<u32>,
-) -> Result<BackupStream, RequestError> {
+pub(in crate::app::node) async fn backup(kv: &Kv) -> Result<BackupStream, RequestError> {
     let place = BACKUPS.try_acquire().map_err(|_| {
         let why = format!("{BACKUPS_MAX} backups are being made already; try again soon");
         RequestError::Unavailable(why)
@@ -62,16 +58,7 @@ pub(in crate::app::node) async fn backup(
     // The thread ends when the backup is complete or its reader is gone.
     drop(spawn_blocking(move || {
         let _place = place;
-        let version = version_max.unwrap_or_else(|| default_version(state.format()));
-        let (header, frames) = frames_up_to(version, &state, cluster, made_at);
-        if header.lacks_jobs() && version_max.is_none() {
-            warn!(
-                format = state.format().0,
-                "a backup leaves out the jobs and schedules, so that it can be restored after a roll-back; \
-                 `apolo backup --file-version 2` includes them"
-            );
-        }
-        for piece in frames {
+        for piece in frames(state.kv(), state.jobs(), cluster, made_at) {
             // The file then lacks its last frame, which shows that it is incomplete.
             if runtime.block_on(pieces.send_timeout(Ok(piece), READ_WITHIN)).is_err() {
                 return;

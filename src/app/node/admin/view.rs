@@ -9,8 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     backup,
     bot_shards::OwnGateway,
-    changes::{self, name_of},
-    copies, deploys, findings,
+    changes, copies, deploys, findings,
     gauges::{self, ExtraGauges},
     jobs::{self, JobsApi},
     kv,
@@ -330,11 +329,8 @@ impl Operations for NodeView {
         logs::collect(self, self.state(), request).map(Ok).boxed()
     }
 
-    fn backup(
-        &self,
-        version_max: Option<u32>,
-    ) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
-        backup::backup(&self.kv, version_max).boxed()
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
+        backup::backup(&self.kv).boxed()
     }
 
     fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {

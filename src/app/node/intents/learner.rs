@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::situation::{History, SetFate, Situation};
+use super::situation::{History, QUIET, SetFate, Situation};
 use apolo_base::config::Intents;
 use apolo_base::model::ShardSet;
 use apolo_ports::proxy::IntentVerdict;

@@ -59,9 +59,9 @@ fn one_node_of_a_new_cluster_sets_the_intents_and_all_wait_for_that() {
         let mut rig = Rig::new(History::NoIdentify, GUILDS | MESSAGES);
         rig.situation.is_first = is_first;
 
-        assert_eq!(rig.identify(GUILDS), is_first.then_some(IntentStep::Replace(GUILDS)));
+        assert_eq!(rig.identify(GUILDS), is_first.then_some(IntentStep::Replace(GUILDS | QUIET)));
         assert!(!rig.learner.may_start());
-        rig.situation.live = GUILDS;
+        rig.situation.live = GUILDS | QUIET;
 
         assert_eq!((rig.after(0), rig.learner.may_start()), (None, true));
     }
@@ -69,7 +69,7 @@ fn one_node_of_a_new_cluster_sets_the_intents_and_all_wait_for_that() {
 
 #[test]
 fn the_intents_stay_while_the_first_identify_is_on_its_way() {
-    let mut rig = Rig::new(History::NoIdentify, GUILDS);
+    let mut rig = Rig::new(History::NoIdentify, GUILDS | QUIET);
     rig.identify(GUILDS);
     rig.situation.history = History::NoSession;
 
@@ -123,7 +123,7 @@ fn a_refusal_does_not_delay_a_version_without_that_intent() {
 
 #[test]
 fn a_halt_for_an_intent_of_the_bot_is_lifted_after_a_pause() {
-    let mut rig = Rig::new(History::NoSession, GUILDS | CONTENT);
+    let mut rig = Rig::new(History::NoSession, GUILDS | CONTENT | QUIET);
     rig.situation.is_halted = true;
 
     assert_eq!((rig.identify(GUILDS | CONTENT), rig.verdict().refused), (None, CONTENT));

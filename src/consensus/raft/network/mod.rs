@@ -1,11 +1,11 @@
 //! openraft's network on top of the transport. Log entries share a stream (`pipeline`). Every other
 //! request has a stream of its own, and so does each snapshot.
 
-mod batch;
 #[cfg(test)]
 mod golden;
 mod pipeline;
 mod server;
+mod time_limits;
 mod wire;
 
 #[cfg(any(test, feature = "testing"))]
@@ -40,8 +40,8 @@ use super::{
     types::{Proposal, Snapshot, Types, Vote},
 };
 
-use batch::{BatchSize, append_within, time_for};
 pub(super) use server::{RaftServer, serve};
+use time_limits::{append_within, time_for};
 pub(super) use wire::Candidacy;
 use wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, SnapshotReply};
 
@@ -205,14 +205,13 @@ impl PeerNetwork {
 pub(super) struct RaftPeer {
     node: NodeId,
     network: PeerNetwork,
-    batch: BatchSize,
 }
 
 impl RaftNetworkFactory<Types> for PeerNetwork {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, target: NodeId, _node: &EmptyNode) -> RaftPeer {
-        RaftPeer { node: target, network: self.clone(), batch: BatchSize::default() }
+        RaftPeer { node: target, network: self.clone() }
     }
 }
 
@@ -317,20 +316,15 @@ impl RaftNetworkV2<Types> for RaftPeer {
         pipeline::send(self, Box::pin(requests)).boxed()
     }
 
-    /// Sends as many entries as the peer can receive in time. openraft sends the rest in its next request.
+    /// Only heartbeats come this way. Entries go through the pipeline.
     async fn append_entries(
         &mut self,
-        mut request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        request.entries.truncate(self.batch.fitting(&request.entries));
-        let (sent, previous, last) =
-            (request.entries.len(), request.prev_log_id, request.last_log_id());
-        let answered = self.ask(&RaftRequest::Append(request), &option).await;
-        if sent > 0 {
-            self.batch = self.batch.after(answered.is_ok());
-        }
-        match answered? {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        match self.ask(&RaftRequest::Append(request), &option).await? {
             RaftReply::Append(reply) => {
                 reply.into_result(previous, last).ok_or_else(|| self.unexpected())
             }

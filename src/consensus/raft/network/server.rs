@@ -21,7 +21,7 @@ use super::super::{
     types::{Proposal, Types},
 };
 use super::wire::{self, Candidacy, Forwarded, RaftReply, RaftRequest, SnapshotHead};
-use super::{batch::append_within, pipeline};
+use super::{pipeline, time_limits::append_within};
 
 /// The longest snapshot that is accepted, in bytes. This is about a hundred times the state of the largest bot.
 const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;

@@ -3,6 +3,7 @@
 use super::{fixtures::*, *};
 use crate::state::claims::{ClaimChange, ClaimCommand};
 use crate::state::{Command, decode_state, encode_command, encode_state};
+use apolo_base::codec::unhex;
 use apolo_base::model::{BootEpoch, Format};
 
 #[test]
@@ -119,7 +120,7 @@ fn commands_and_copies_keep_their_bytes() {
 
 #[test]
 fn findings_need_their_format_and_the_current_process_and_keep_their_bytes() {
-    let mut hosts = Hosts::new(0, false);
+    let mut hosts = Hosts::in_format(Format(10), 0, false);
     let code = Some(CodeVersion { checksum: 5, files: 6, newest: Some("b".to_owned()) });
     let findings = HostFindings {
         keeps_copies: true,
@@ -155,7 +156,6 @@ fn name_release(name: &str) -> Command {
 #[test]
 fn the_sixteen_releases_before_the_present_one_stay_passed() {
     let mut hosts = Hosts::new(2, false);
-    hosts.apply(Command::RaiseFormat(Format(12)));
     let id = hosts.start_on(1)[0];
 
     for number in 0..18 {
@@ -189,7 +189,6 @@ fn the_processes_are_kept_only_after_the_end_of_a_deploy() {
 #[test]
 fn a_late_command_about_an_earlier_stop_changes_nothing() {
     let mut hosts = Hosts::new(2, false);
-    hosts.apply(Command::RaiseFormat(Format(12)));
     let id = hosts.start_on(1)[0];
 
     for switches in [1, 2, 3, 3, 2] {
@@ -201,9 +200,8 @@ fn a_late_command_about_an_earlier_stop_changes_nothing() {
 }
 
 #[test]
-fn the_commands_and_the_state_of_version_12_keep_their_bytes() {
-    use crate::state::codec::{decode_state, encode_command, encode_state};
-    let mut hosts = Hosts::new(2, false);
+fn the_commands_and_the_state_of_version_12_are_still_read() {
+    let mut hosts = Hosts::in_format(Format(10), 2, false);
     hosts.apply(Command::RaiseFormat(Format(12)));
     let ids = hosts.start_on(1);
     let steps = vec![CopyStep::Fail(ids[1]), CopyStep::Start(NodeId(2), None, StartReason::Trial)];
@@ -215,21 +213,19 @@ fn the_commands_and_the_state_of_version_12_keep_their_bytes() {
         control(ControlCommand::Stopped(ids[0], 1)),
     ];
 
-    let mut bytes: Vec<_> = commands.iter().flat_map(encode_command).collect();
+    let bytes: Vec<_> = commands.iter().flat_map(encode_command).collect();
     for command in commands {
         hosts.apply(command);
     }
-    bytes.extend(encode_state(&hosts.0));
 
-    let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(written, include_str!("../../../../tests/data/state/state-v12.txt").trim());
-    assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
+    let golden = unhex(include_str!("../../../../tests/data/state/state-v12.txt").trim());
+    let state = golden.strip_prefix(&bytes[..]).expect("the commands keep their bytes");
+    assert_eq!(decode_state(state), Ok(hosts.0));
 }
 
 #[test]
 fn a_deploys_notes_count_once_and_end_with_the_next_deploy() {
     let mut hosts = Hosts::new(0, false);
-    hosts.apply(Command::RaiseFormat(Format(13)));
     let note = |number| {
         let note = DeployNote::StopsFirst(StopFirstCause::Hang);
         CopyCommand::Data(DataCommand::Note(number, NodeId(1), note))
@@ -246,7 +242,7 @@ fn a_deploys_notes_count_once_and_end_with_the_next_deploy() {
 
 #[test]
 fn the_commands_and_the_state_of_version_13_keep_their_bytes() {
-    let mut hosts = Hosts::new(0, false);
+    let mut hosts = Hosts::in_format(Format(10), 0, false);
     hosts.start_on(1);
     let file = |path: &str, kind| DataFile { path: path.to_owned(), kind };
     let files = vec![

@@ -48,18 +48,17 @@ fn a_state_with_a_format_that_does_not_exist_is_refused() {
 }
 
 #[test]
-fn the_state_is_written_in_the_old_format_until_the_format_is_raised() {
+fn a_state_is_written_for_the_release_before_until_the_format_is_the_newest() {
     let mut log = Log::formed(1);
-    assert_eq!(log.state.format(), Format(5));
-    assert_eq!(encode_state(&log.state)[0], 5);
+    for (format, version) in [(5, 13), (6, 13), (13, 13), (14, 14)] {
+        log.ok(Command::RaiseFormat(Format(format)));
 
-    log.ok(Command::RaiseFormat(Format(6)));
-    assert_eq!(log.state.format(), Format(6));
-    assert_eq!(encode_state(&log.state)[0], 6);
-    assert_eq!(decode_state(&encode_state(&log.state)), Ok(log.state.clone()));
+        assert_eq!((log.state.format().0, encode_state(&log.state)[0]), (format, version));
+        assert_eq!(decode_state(&encode_state(&log.state)), Ok(log.state.clone()));
+    }
 
     log.ok(Command::RaiseFormat(Format(5)));
-    assert_eq!(log.state.format(), Format(6), "a format is never left");
+    assert_eq!(log.state.format(), Format(14), "a format is never left");
 }
 
 #[test]
@@ -107,24 +106,22 @@ fn a_state_written_by_version_4_is_still_read() {
 }
 
 #[test]
-fn a_state_written_by_version_5_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_5_is_still_read() {
     let golden = unhex(include_str!("../../../../tests/data/state/state-v5.txt").trim());
 
-    assert_eq!(hex(&encode_state(&state())), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state()));
 }
 
 #[test]
-fn a_state_written_by_version_6_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_6_is_still_read() {
     let golden = unhex(include_str!("../../../../tests/data/state/state-v6.txt").trim());
 
     let state = State { format: Format(6), ..state() };
-    assert_eq!(hex(&encode_state(&state)), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state));
 }
 
 #[test]
-fn a_state_written_by_version_7_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_7_is_still_read() {
     let golden = unhex(include_str!("../../../../tests/data/state/state-v7.txt").trim());
 
     let mut log = before_jobs();
@@ -136,7 +133,6 @@ fn a_state_written_by_version_7_is_still_read_and_written_the_same() {
         assert!(!outcomes.iter().any(|it| matches!(it, JobOutcome::Refused(_))), "{outcomes:?}");
     }
     let state = log.state;
-    assert_eq!(hex(&encode_state(&state)), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state));
 }
 

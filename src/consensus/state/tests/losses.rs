@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::state::copies::{CopyCommand, HostFindings};
+use apolo_base::codec::unhex;
 
 #[test]
 fn a_lost_node_owns_nothing_and_takes_nothing() {
@@ -192,30 +193,28 @@ fn a_restart_ends_a_loss_that_has_begun() {
 }
 
 #[test]
-fn a_state_written_by_version_10_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_10_is_still_read() {
     let mut log = Log::formed(1);
     log.ok(Command::RaiseFormat(Format(10)));
     let begin = Command::BeginLoss(log.life(NODE));
     log.ok(begin.clone());
 
-    let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let written = [encode_command(&begin), encode_state(&log.state)].map(hex).join("\n");
+    let golden = include_str!("../../../../tests/data/state/state-v10.txt");
+    let (command, state) = golden.trim().split_once('\n').unwrap();
 
-    assert_eq!(written, include_str!("../../../../tests/data/state/state-v10.txt").trim());
-    assert_eq!(decode_state(&encode_state(&log.state)), Ok(log.state));
+    assert_eq!(encode_command(&begin), unhex(command));
+    assert_eq!(decode_state(&unhex(state)), Ok(log.state));
 }
 
 #[test]
-fn a_state_written_by_version_11_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_11_is_still_read() {
     let mut log = Log::formed(1);
     log.ok(Command::RaiseFormat(Format(11)));
     log.ok(Command::BeginLoss(log.life(NODE)));
     let findings = HostFindings { keeps_copies: true, ..HostFindings::default() };
     log.ok(Command::Copies(CopyCommand::Describe(NODE, log.life(NODE).boot, findings)));
 
-    let bytes = encode_state(&log.state);
+    let golden = unhex(include_str!("../../../../tests/data/state/state-v11.txt").trim());
 
-    let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(written, include_str!("../../../../tests/data/state/state-v11.txt").trim());
-    assert_eq!(decode_state(&bytes), Ok(log.state));
+    assert_eq!(decode_state(&golden), Ok(log.state));
 }

@@ -6,6 +6,7 @@ use super::*;
 use crate::state::resharding::{
     CallChanges, ReshardCommand, ReshardProgress, SkippedEvents, Switch,
 };
+use apolo_base::codec::unhex;
 use apolo_base::model::ShardSet;
 
 const NEW: ShardSet = ShardSet(1);
@@ -197,16 +198,13 @@ fn an_old_shard_stays_and_takes_voice_commands_for_as_long_as_its_call_lasts() {
 }
 
 #[test]
-fn a_state_written_by_version_9_is_still_read_and_written_the_same() {
+fn a_state_written_by_version_9_is_still_read() {
     let golden = include_str!("../../../../tests/data/state/state-v9.txt").trim();
     let states = [Log::with_side_set().state, Log::switched_with_a_call().state];
 
-    let hex = |state| encode_state(state).iter().map(|byte| format!("{byte:02x}")).collect();
+    let read: Vec<_> = golden.lines().map(|line| decode_state(&unhex(line))).collect();
 
-    assert_eq!(states.iter().map(hex).collect::<Vec<String>>().join("\n"), golden);
-    for state in states {
-        assert_eq!(decode_state(&encode_state(&state)), Ok(state));
-    }
+    assert_eq!(read, states.map(Ok));
 }
 
 proptest! {
