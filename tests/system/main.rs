@@ -29,3 +29,4 @@ mod store;
 mod supervised;
 mod transport;
 mod tutorial;
+mod upgrade;

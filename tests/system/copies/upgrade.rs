@@ -77,6 +77,7 @@ impl Upgrade {
         let mut lost = self.machines.written_after(0);
         lost.retain(|coin| !saved.contains(coin));
         assert_eq!(lost, [""; 0]);
+        assert_eq!(self.machines.nodes.identifies_spent(), 0);
         assert_eq!(self.others.map(|nth| self.machines.reported(nth, "ready ").len()), [0, 0]);
     }
 }
