@@ -54,7 +54,7 @@ pub enum PeerQuestion {
 }
 
 /// The node that has answered at each address in the last search of the node that asks. It follows a
-/// [`PeerQuestion::WhoAreYou`], where older nodes ignore it.
+/// [`PeerQuestion::WhoAreYou`].
 pub(super) type AnsweredAt = BTreeMap<SocketAddr, NodeId>;
 
 /// A member and its address.
@@ -182,7 +182,7 @@ impl PeerQuestion {
         encode(&(self, answered))
     }
 
-    /// What follows the question in these bytes. It is empty if an older node asks.
+    /// What follows the question in these bytes. It is empty if nothing does.
     pub(super) fn answered_in(bytes: &[u8]) -> AnsweredAt {
         decode::<(Self, AnsweredAt)>(bytes).map(|(_, answered)| answered).unwrap_or_default()
     }

@@ -29,7 +29,7 @@ const FRAME_MESSAGES_MAX: usize = 256;
 /// After this long without a heartbeat, the leader ends a node's stream.
 const FOLLOWER_SILENT_MAX: Duration = Duration::from_secs(5);
 
-/// The pause before a node tries again with the same leader. A leader with an older version refuses every attempt.
+/// The pause before a node tries again with the same leader.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// What the limiter needs of its cluster.

@@ -5,7 +5,7 @@
 //! - A request gets a permit or a refusal within 5 s. Interactions need no permit.
 //! - A spare request, which is sent for a website, never waits, and leaves most of the global limit to the bot.
 //! - A limit whose reach is only guessed is tested with probes.
-//! - Without a leader, or with one of an older version, a node grants its own permits.
+//! - Without a leader, a node grants its own permits.
 //! - Neither bodies nor tokens travel between nodes, and nothing enters the Raft log.
 //!
 //! It sends no request, and never repeats one: `proxy/rest` talks to the bot and to Discord, and sends each request

@@ -54,7 +54,7 @@ pub(super) struct RequestKey {
     pub(super) route: u64,
     /// The hash of the path's channel, guild or webhook.
     pub(super) resource: u64,
-    /// It travels at the end of a frame, where older nodes ignore it.
+    /// It travels at the end of a frame.
     #[serde(skip)]
     pub(super) detail: RequestDetail,
 }

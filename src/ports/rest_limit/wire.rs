@@ -1,5 +1,5 @@
 //! The messages between a node and the leader, encoded by apolo's [`codec`]. A frame is a list of them.
-//! A list of the details of their keys follows, which older nodes neither send nor read.
+//! A list of the details of their keys follows.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -63,10 +63,7 @@ pub(super) fn append<T: RestMessage>(bytes: Vec<u8>, messages: &mut [T]) -> Vec<
 }
 
 pub(super) fn decode<T: RestMessage>(bytes: &[u8]) -> Result<Vec<T>, CodecError> {
-    let Ok((mut messages, details)) = codec::decode::<(Vec<T>, Vec<RequestDetail>)>(VERSION, bytes)
-    else {
-        return codec::decode(VERSION, bytes);
-    };
+    let (mut messages, details) = codec::decode::<(Vec<T>, Vec<RequestDetail>)>(VERSION, bytes)?;
     let mut details = details.into_iter();
     for message in &mut messages {
         message.visit_keys(|key| key.detail = details.next().unwrap_or_default());
@@ -91,20 +88,17 @@ mod tests {
     };
 
     #[test]
-    fn details_travel_where_older_nodes_ignore_them() {
+    fn the_details_of_the_keys_follow_the_messages() {
         let ask = |detail| {
             let key = RequestKey { detail, ..RequestKey::blank(Caller::Bot) };
             vec![ToLeader::Heartbeat, ToLeader::Ask { number: 1, key, patience_ms: 2 }]
         };
-        let old = ask(RequestDetail::default());
         let mut new = ask(RequestDetail { path: 7, fields: 8, body: Some(9) });
 
         let bytes = append(Vec::new(), &mut new);
 
         assert_eq!(bytes, [1, 2, 1, 3, 1, 0, 0, 0, 2, 1, 7, 8, 1, 9]);
         assert_eq!(decode(&bytes), Ok(new));
-        assert_eq!(codec::decode(VERSION, &bytes), Ok(old.clone()));
-        assert_eq!(decode(&codec::encode(VERSION, &old)), Ok(old));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use apolo_consensus::transport::Protocol;
 const HANDLERS_MAX: usize = 64;
 
 /// A kind of messages. Each has its own handlers, limits and streams, so a flood of one kind does not queue before the
-/// others. Nodes below format 10 know only the first.
+/// others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[doc(hidden)]
 pub enum Plane {

@@ -19,7 +19,7 @@ const PLAIN_BYTES_MAX: usize = DATA_MAX / 2;
 pub(super) struct GuildQuery {
     pub(super) guild: GuildId,
     pub(super) member: Option<u64>,
-    /// Whether a shard without a connection may answer. It follows the query, where older nodes ignore it.
+    /// Whether a shard without a connection may answer. If so, a byte follows the query.
     #[serde(skip)]
     pub(super) may_be_stale: bool,
 }

@@ -61,7 +61,7 @@ pub(super) struct GuildCopySender {
     pub(super) to: NodeId,
     /// The shards whose copies the node has to keep.
     pub(super) wanted: watch::Receiver<BTreeSet<ShardId>>,
-    /// When to ask again, if the node keeps no copies. It may run an older version, its bot may not want guilds, or it
+    /// When to ask again, if the node keeps no copies. Its bot may not want guilds, or it
     /// may have just started.
     pub(super) unserved: watch::Sender<Option<Instant>>,
     /// How many copies the standby has completely.

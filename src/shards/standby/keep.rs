@@ -8,8 +8,7 @@ use super::{
     intake::GuildCopyAssembler,
     lists::{self, ListFetcher, ListFollower},
     message::{
-        GuildCopyRequest, HeldLists, Item, Reaches, ReceivedPositions, decode, decode_keep_frame,
-        encode,
+        GuildCopyRequest, HeldLists, Item, KeepFrame, Reaches, ReceivedPositions, decode, encode,
     },
     sending::{Frame, SendProgress, Sending},
 };
@@ -136,7 +135,7 @@ impl GuildCopyServer {
     async fn receive_copies(&self, owner: NodeId, mut stream: Stream) {
         let mut kept = BTreeMap::<ShardId, KeptCopy>::new();
         while let Ok(Some(frame)) = stream.receive(QUIET_MAX).await {
-            let Some((items, new_lists)) = decode_keep_frame(&frame) else {
+            let Some((items, new_lists)) = decode::<KeepFrame>(&frame) else {
                 return stream.refuse(StreamRefused::Failed);
             };
             let mut taken = BTreeMap::new();

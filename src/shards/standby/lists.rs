@@ -188,7 +188,7 @@ pub(super) async fn ask_held(
     let ask = encode(&GuildCopyRequest::HaveLists(shard));
     match transport.request(node, Protocol::Guilds, &ask, ANSWER_WITHIN).await {
         Ok(answer) => decode(&answer),
-        // It keeps no copies, or runs an older version.
+        // It keeps no copies.
         Err(TransportError::Refused { reason: StreamRefused::NotServed, .. }) => {
             Some(HeldLists { has_lists: false, is_settled: true })
         }

@@ -17,7 +17,7 @@ pub(super) enum GuildCopyRequest {
     /// Asks for the peer's copy of a shard. The answer is a sequence of [`Item`]s that ends with [`Item::End`].
     Fetch(ShardId),
     /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`ReceivedPositions`].
-    /// After the items, a frame names the shards that have new lists of members. Older versions ignore that.
+    /// After the items, a frame names the shards that have new lists of members.
     Keep,
     /// Asks what the peer has of a shard's lists of members. The answer is [`HeldLists`].
     HaveLists(ShardId),
@@ -108,11 +108,6 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     codec::decode(VERSION, bytes).ok()
 }
 
-/// Decodes a frame of the stream that keeps copies. Older versions send only its items.
-pub(super) fn decode_keep_frame(bytes: &[u8]) -> Option<KeepFrame> {
-    decode(bytes).or_else(|| Some((decode(bytes)?, Vec::new())))
-}
-
 /// Reads any bytes as each of the messages.
 #[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
@@ -167,14 +162,6 @@ mod tests {
         ];
 
         assert_eq!(lines.concat(), include_str!("../../../tests/data/guilds/messages-v1.txt"));
-    }
-
-    #[test]
-    fn nodes_that_know_no_lists_and_newer_ones_read_each_others_frames() {
-        let items = vec![Item::End(ShardId(3))];
-
-        assert_eq!(decode(&encode(&(&items, vec![ShardId(3)]))), Some(items.clone()));
-        assert_eq!(decode_keep_frame(&encode(&items)), Some((items, Vec::new())));
     }
 
     #[test]

@@ -52,7 +52,7 @@ use window::{BucketAnswer, Room};
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The patience of a spare request, which the node sends for a website. It gets a permit at once or not at all, so the
-/// bot never waits behind it. An older leader takes this for [`WAIT_MAX`].
+/// bot never waits behind it.
 pub(super) const SPARE: Duration = Duration::from_millis(u32::MAX as u64);
 
 /// From this many invalid answers on, all permits together are one a second. That adds 600 at most, and Discord bans at 10,000.

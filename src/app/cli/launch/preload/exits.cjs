@@ -27,7 +27,7 @@ function isCrashing() {
   return performance.now() < crashedAt + CRASH_MS;
 }
 
-/** Says that the events up to `sequence` are handled. Older nodes see only a heartbeat. */
+/** Says that the events up to `sequence` are handled. */
 function announceEnd(socket, sequence) {
   if (socket.readyState !== socket.OPEN || !(sequence >= 0) || isCrashing()) return;
   socket.send(JSON.stringify({ op: 1, d: sequence, ends: true }));

@@ -78,7 +78,7 @@ class Connection:
             self.send(READY_REPORT)
 
     def announce_end(self, sequence: int) -> None:
-        """Says that the events up to `sequence` are handled. Older nodes see only a heartbeat."""
+        """Says that the events up to `sequence` are handled."""
         if not self.is_crashing():
             self.send(b'{"op":1,"d":%d,"ends":true}' % sequence)
 
