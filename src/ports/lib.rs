@@ -7,7 +7,7 @@
 //! | `rest_limit` | one REST rate limit for all nodes |
 //! | `paths` | which network paths are broken, and detours around them |
 //! | `consumer` | the WebSocket API, with workers in other languages |
-//! | `groups` | which process beside a node gets an event |
+//! | `groups` | which consumer gets an event |
 //! | `http` | probes, metrics, API and dashboard |
 //! | `api` | the data types of the API |
 //! | `timeline` | what has happened in the cluster |

@@ -95,8 +95,7 @@ fn on_loss_in_set(state: &State, lost: NodeId) -> Vec<ShardMove> {
 /// Gives each of these shards to the node that has the fewest shards at that point. Of equal nodes, the one with the
 /// lower id is first.
 ///
-/// Each node gets neighbouring shards. If several bot processes run beside a node, each has every n-th shard, so all of
-/// them get about equally many.
+/// Each node gets neighbouring shards. A bot shard has every n-th shard, so its events come from all nodes about evenly.
 fn spread(
     shards: impl Iterator<Item = (ShardId, Option<Epoch>)>,
     mut load: Load,

@@ -30,7 +30,7 @@ pub struct WithoutRepeats {
     pub served: Mutex<ServedTimes>,
 }
 
-/// Tells whether events may also have gone to processes beside the node. For those, the next owner must mark its repeats.
+/// Tells whether events may also have gone to consumers. For those, the next owner must mark its repeats.
 pub struct ConsumerHistory(pub Box<dyn Fn() -> bool + Send + Sync>);
 
 /// How far the doubt about a shard's replay reaches at most.

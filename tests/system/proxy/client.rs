@@ -8,7 +8,7 @@ use harness::{
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Beside, TOKEN};
+use super::TOKEN;
 
 /// The intents `GUILDS` and `DIRECT_MESSAGE_TYPING`.
 const INTENTS: u64 = 1 | 1 << 14;
@@ -58,16 +58,6 @@ impl Client {
         while !self.got.is_ready() {
             self.event("GUILD_CREATE").await;
         }
-    }
-
-    /// Cuts the connection, and resumes the session.
-    pub(super) async fn resume(self, beside: &Beside) -> Self {
-        let Self { connection, got } = self;
-        drop(connection);
-        let mut bot = Self { got, ..beside.connect().await };
-        bot.say(&bot::resume(TOKEN, &bot.got.session, bot.got.sequence)).await;
-        assert_eq!(bot.hear().await.expect("it is connected")["t"], "RESUMED");
-        bot
     }
 
     /// The next payload, or `None` if the next frame is a ping.

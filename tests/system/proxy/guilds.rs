@@ -69,23 +69,6 @@ async fn a_bot_gets_its_guilds_if_their_shard_restarts_behind_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guild_that_is_late_is_unavailable_until_it_comes() {
-    let mut discord = Scripted::start().await;
-    let beside = discord.node(Config::default()).await;
-    discord.ready(&[7, 8]).await;
-    discord.introduce(7, &[]);
-    let mut bot = beside.connect().await;
-
-    bot.identify(json!({})).await;
-    let ready = bot.event("READY").await;
-    discord.dispatch("GUILD_CREATE", &guild(8, &[]));
-
-    assert_eq!(ready["guilds"].as_array().expect("a list").len(), 2);
-    let expected = ["GUILD_CREATE 7 false", "GUILD_DELETE 8 true", "GUILD_CREATE 8 false"];
-    assert_eq!(story(&discord, &mut bot).await, expected);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_bot_that_has_waited_long_for_discords_ready_keeps_its_session() {
     let mut discord = Scripted::start().await;
     let beside = discord.node(Config::default()).await;

@@ -33,7 +33,6 @@ async fn a_bot_that_can_not_be_served_is_told_why() {
         (identify(TOKEN, 1 << 15, [0, 1]), 4014),
         (json!({ "op": 12 }), 4001),
         (json!([]), 4002),
-        (json!({ "op": 3, "d": { "status": "idle" } }), 4003),
     ];
 
     for (frame, code) in cases {

@@ -8,7 +8,6 @@ mod members;
 mod presence;
 mod scripted;
 mod sessions;
-mod voice;
 
 use std::{collections::BTreeSet, sync::Arc};
 

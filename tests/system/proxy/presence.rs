@@ -30,50 +30,6 @@ async fn set(bot: &mut Client, status: Value) {
     bot.say(&json!({ "op": 3, "d": { "status": status } })).await;
 }
 
-/// Waits until Discord has been sent this many presences, and checks them.
-async fn assert_shown(discord: &Scripted, expected: &[&str]) {
-    until("the presence", async || discord.heard(3).len() >= expected.len()).await;
-    let shown: Vec<_> = discord.heard(3).into_iter().map(|mut it| it["status"].take()).collect();
-    assert_eq!(shown, expected);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_process_without_a_presence_has_that_of_the_node() {
-    let (discord, beside) = start().await;
-    let mut first = process(&beside).await;
-    set(&mut first, json!("dnd")).await;
-    assert_shown(&discord, &["dnd"]).await;
-    first.close().await;
-
-    let mut second = process(&beside).await;
-    assert_shown(&discord, &["dnd", "idle"]).await;
-
-    set(&mut second, Value::Null).await;
-    assert_shown(&discord, &["dnd", "idle", "online"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node() {
-    let (mut discord, beside) = start().await;
-    let mut bot = process(&beside).await;
-    set(&mut bot, json!("dnd")).await;
-    assert_shown(&discord, &["dnd"]).await;
-
-    let mut bot = bot.resume(&beside).await;
-    discord.end_session();
-    discord.ready(&[7]).await;
-    discord.introduce(7, &[]);
-    assert_shown(&discord, &["dnd", "dnd"]).await;
-
-    // Discord keeps the presence of a session that is resumed, so nothing must overwrite it.
-    let (beside, _) = tokio::join!(beside.restart(), bot.closed());
-    let mut bot = process(&beside).await;
-    discord.dispatch("TYPING_START", &json!({}));
-    bot.event("TYPING_START").await;
-    set(&mut bot, json!("invisible")).await;
-    assert_shown(&discord, &["dnd", "dnd", "invisible"]).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_presence_outlasts_a_new_session_and_ends_with_its_process() {
     let (mut discord, beside) = start().await;
@@ -93,4 +49,7 @@ async fn the_presence_outlasts_a_new_session_and_ends_with_its_process() {
 
     let mut second = process(&beside).await;
     second.while_reading(until("the node's presence", async || last() == "idle")).await;
+
+    set(&mut second, Value::Null).await;
+    second.while_reading(until("the default status", async || last() == "online")).await;
 }

@@ -21,7 +21,7 @@ fn nodes_are_filled_evenly_the_lower_id_first() {
 fn a_node_gets_neighbouring_shards() {
     let plan = assign(&World::new(4, 16).state);
 
-    // With four processes beside each node, each process has one of them.
+    // Each of four bot shards has one shard on each node.
     let of_node = |node| plan.iter().filter(move |step| step.to == NodeId(node));
     for node in 1..=4 {
         let processes: BTreeSet<_> = of_node(node).map(|step| step.shard.0 % 4).collect();
