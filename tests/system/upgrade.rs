@@ -13,6 +13,9 @@ use harness::{
 /// The first format with jobs.
 const JOBS: u8 = 7;
 
+/// Earlier releases would all open the same default port.
+const NO_OLD_PORT: &str = "--discord-addr=none";
+
 fn succeed(mut command: Command, words: &str) -> String {
     let output = command.args(words.split(' ')).output().expect("it starts");
     assert!(output.status.success(), "{words}: {}", said(&output));
@@ -66,7 +69,7 @@ async fn the_samples_of_killed_clusters_open_although_one_member_is_dead() {
 
 /// The format that a new cluster of the earlier release gets.
 async fn newest_earlier_format() -> u8 {
-    let nodes = Nodes::launch(quiet_discord(), 1, &[]).await;
+    let nodes = Nodes::launch(quiet_discord(), 1, &[NO_OLD_PORT]).await;
     let is_raised = async || format_of(&nodes, 0).await > Some(Format::FIRST.0);
     until("the format is raised", is_raised).await;
     format_of(&nodes, 0).await.expect("it answers")
@@ -80,7 +83,7 @@ async fn a_cluster_that_was_killed_at_any_old_format_resumes_without_one_member(
     };
     for format in Format::FIRST.0..=newest_earlier_format().await {
         let limit = format!("--format-max={format}");
-        let mut nodes = Nodes::launch(quiet_discord(), 3, &[&limit]).await;
+        let mut nodes = Nodes::launch(quiet_discord(), 3, &[&limit, NO_OLD_PORT]).await;
         let is_up = async || nodes.are_connected() && format_of(&nodes, 0).await == Some(format);
         until("the earlier release runs", is_up).await;
         let built = std::mem::replace(&mut nodes.program, earlier.clone().into());
