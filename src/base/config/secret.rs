@@ -80,9 +80,7 @@ pub(super) fn origin(environment: &Environment, variable: &str) -> Option<Origin
 fn parse(text: &str, origin: Origin) -> Result<Token, ConfigError> {
     let text = text::trimmed(text);
     // A line of a `.env` file would pass as a token. The sign alone proves nothing, because Base64 ends with it.
-    let has_name = text
-        .split_once('=')
-        .is_some_and(|(name, _)| name.trim_end().to_ascii_uppercase().ends_with("TOKEN"));
+    let has_name = text.split_once('=').is_some_and(|(name, _)| is_name_of_token(name.trim_end()));
     let problem = match Token::parse(text) {
         _ if has_name => "has a variable's name before the token",
         Some(token) => return Ok(token),
@@ -91,4 +89,22 @@ fn parse(text: &str, origin: Origin) -> Result<Token, ConfigError> {
         None => "contains white space, or characters other than ASCII",
     };
     Err(ConfigError::Secret { origin, problem: problem.to_owned() })
+}
+
+fn is_name_of_token(text: &str) -> bool {
+    text.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '_' | ' '))
+        && text.to_ascii_uppercase().ends_with("TOKEN")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_with_a_token_in_its_query_is_no_line_of_a_dot_env_file() {
+        let accepts = |text| parse(text, Origin::Default).is_ok();
+
+        assert!(accepts("https://push.example/message?token=abc"));
+        assert!(!accepts("DISCORD_TOKEN=a.b.c"));
+    }
 }
