@@ -1,7 +1,7 @@
 //! Finds the bot's token and the webhook's settings in the bot's `.env` file.
 //!
-//! The syntax is that of `--env-file` in Node.js and Deno: the last assignment counts, a quoted value may have several
-//! lines, and `#` ends an unquoted one. `${NAME}` and `$NAME` are expanded. A line that is no assignment is skipped.
+//! Each line has the syntax of `--env-file` in Node.js and Deno: the last assignment counts, and `#` ends an unquoted value.
+//! `${NAME}` and `$NAME` are expanded. A line that is no assignment is skipped, so another setting never hides the token.
 
 use std::{
     cell::RefCell,
@@ -187,12 +187,13 @@ pub fn is_real(value: &str) -> bool {
 
 /// The variables that a file assigns.
 pub(super) fn variables(text: &str, environment: &Environment) -> BTreeMap<String, String> {
-    // After `NAME= ` with a space at its end, the parser would take the next line as the value.
-    let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
     let known = KnownVariables { environment, written: RefCell::default() };
-    deno_dotenv::parse_env_content_with_substitution_hook(&known, &text, &mut |name, value| {
-        known.written.borrow_mut().insert(name.trim().to_owned(), value.to_owned());
-    });
+    // No value that apolo reads has several lines. In the whole text, a prefix such as `'` would begin one.
+    for line in text.lines().map(text::trimmed) {
+        deno_dotenv::parse_env_content_with_substitution_hook(&known, line, &mut |name, value| {
+            known.written.borrow_mut().insert(name.trim().to_owned(), value.to_owned());
+        });
+    }
     known.written.into_inner()
 }
 
@@ -237,7 +238,10 @@ mod tests {
             "no assignment\nexport token=\"a.b.c\"# \"mine\"",
             "X=b\nDISCORD_TOKEN=\"a.${X}.${UNSET}c\"",
             "SET=x.y.z\nDISCORD_TOKEN=$SET",
-            "DISCORD_TOKEN=a.b.c\nHELP=\"write\nDISCORD_TOKEN=yours\n\"",
+            "DISCORD_TOKEN=a.b.c\nKEY=\"-----BEGIN\nMIIB==\n\"",
+            "PREFIX='\nDISCORD_TOKEN=a.b.c\n# don't share",
+            "OPEN=\"never closed\nDISCORD_TOKEN=\"a.b.c\"",
+            "A=1\n\u{feff}DISCORD_TOKEN=a.b.c",
             "STATUS=it's on\nDISCORD_TOKEN='a.b.c'",
             "PREFIX= \nDISCORD_TOKEN=a.b.c",
         ] {
