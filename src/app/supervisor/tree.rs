@@ -70,8 +70,9 @@ impl ProcessTree {
         // A frozen process handles no signal.
         self.thaw();
         let signal = self.stop_signal.unwrap_or(usual);
-        let is_bot_late = !self.bot_ends_by(ends_by).await;
+        let is_bot_late = timeout_at(ends_by, self.process.bot_ended()).await.is_err();
         if is_bot_late {
+            self.try_other_signal().await;
             // Only their parent leads to them.
             self.process.signal_detached(signal);
             self.process.signal_bot(StopSignal::Fixed(Signal::KILL));
@@ -88,7 +89,7 @@ impl ProcessTree {
         if is_bot_late || is_rest_late {
             warn!(
                 stop_timeout = ?self.stop_timeout,
-                "the bot has not ended in time after its signal, and is killed; if it needs longer to save, raise --stop-timeout"
+                "the bot has not ended in time after its signal, and is ended by force; if it needs longer to save, raise --stop-timeout"
             );
             metrics::counter!("apolo_bot_stop_timeouts_total").increment(1);
         }
@@ -123,23 +124,20 @@ impl ProcessTree {
         self.stop_signal.get_or_insert(usual);
     }
 
-    /// Waits for the bot's own processes. Before they count as late, their handlers of the other signal get a turn, since
-    /// those may be the ones that save. Cancel safe.
-    async fn bot_ends_by(&mut self, deadline: Instant) -> bool {
-        if timeout_at(deadline, self.process.bot_ended()).await.is_ok() {
-            return true;
-        }
+    /// Gives the bot's handlers of the other signal a turn, since those may be the ones that save. Cancel safe.
+    async fn try_other_signal(&mut self) {
         if self.stop_signal.is_none()
             && self.other_signal_ends_by.is_none()
             && self.process.send_other_signal()
         {
             warn!(
-                "the bot has not ended at its signal, so it gets the other of SIGTERM and SIGINT; if it ends at that one, `--stop-signal` saves the wait"
+                "the bot has not ended at its signal, so it gets the other of SIGTERM and SIGINT; if it saves only at that one, set --stop-signal"
             );
             self.other_signal_ends_by = Some(Instant::now() + OTHER_SIGNAL_ENDS_WITHIN);
         }
-        let Some(deadline) = self.other_signal_ends_by else { return false };
-        timeout_at(deadline, self.process.bot_ended()).await.is_ok()
+        if let Some(deadline) = self.other_signal_ends_by {
+            let _ = timeout_at(deadline, self.process.bot_ended()).await;
+        }
     }
 
     async fn kill_all(&mut self) {

@@ -101,12 +101,15 @@ async fn a_bot_that_saves_at_sigint_does_so_although_it_listens_for_sigterm_too(
     ];
     for (command, expected) in bots {
         let bot = with_bots().await;
-        let arguments = format!("--stop-timeout 1s -- {command}");
+        let mut line = bot.start(&format!("$APOLO run --stop-timeout 1s -- {command}"));
+        bot.pid("ready", 0).await;
 
-        let steps = steps_of_end(&bot, &arguments, Signal::TERM).await;
+        line.signal(Signal::TERM);
 
-        assert_eq!(steps, expected);
-        assert!(bot.said().contains("`--stop-signal` saves the wait"));
+        line.status().await;
+        assert_eq!(bot.reported("step"), expected);
+        // The second signal may also have cut a slow save short.
+        assert!(bot.said().contains("set --stop-signal") && bot.said().contains(TOO_LATE));
     }
 }
 
@@ -221,7 +224,7 @@ async fn a_kill_after_the_stop_timeout_is_in_the_log_the_status_and_a_metric() {
     assert_eq!(bot.reported("step"), ["SIGTERM"]);
     assert_eq!(bot.said().matches(TOO_LATE).count(), 1);
     ShellLine::start(&mut bot.command("$APOLO status")).status().await;
-    assert!(bot.said().contains("the bot did not end in time and was killed"));
+    assert!(bot.said().contains("the bot did not end in time and was ended by force"));
     let metrics = format!("fetch('http://{}/metrics').then((r) => r.text())", ports[0].1);
     let mut ask = bot.command(&format!(r#"node -e "{metrics}.then(console.log)""#));
     ShellLine::start(&mut ask).status().await;

@@ -169,7 +169,7 @@ impl HealthMonitor {
         for (id, is_late) in ends.chain([(&self.me, self.copies.has_ended_late())]) {
             if is_late && let Some(node) = state.nodes().get(id) {
                 copies.warnings.push(format!(
-                    "at its last stop on {}, the bot did not end in time and was killed, so it may not have saved: let it exit at its signal, or raise --stop-timeout",
+                    "at its last stop on {}, the bot did not end in time and was ended by force, so it may not have saved: let it exit at its signal, or raise --stop-timeout",
                     node.name
                 ));
             }
