@@ -17,7 +17,12 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{CommandFailure, client::ApiClient, configure::configure, output::say_bytes};
+use super::{
+    CommandFailure,
+    client::ApiClient,
+    configure::{configure, warn},
+    output::say_bytes,
+};
 use apolo_base::config::ClientFlags;
 use apolo_services::backup::{FILE_BYTES_MAX, read};
 
@@ -76,6 +81,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         CommandFailure::failed(format!("the backup arrived incomplete or damaged: {error}"))
             .help("Nothing was written. Try again, or ask another node.")
     })?;
+    if backup.header.lacks_jobs() {
+        warn(
+            "the node runs an earlier release, and has left out the jobs and schedules; make the backup with that release and --file-version 2",
+        );
+    }
     if to_stdout {
         say_bytes(&bytes)?;
     } else {
