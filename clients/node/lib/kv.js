@@ -23,7 +23,7 @@ const RENEW_AGAIN_MS = 100;
 /** @param {string | Uint8Array} value */
 function encode(value) {
   if (typeof value === "string") return { text: value };
-  if (types.isUint8Array(value)) return { hex: Buffer.from(value).toString("hex") };
+  if (types.isUint8Array(value) || types.isArrayBuffer(value)) return { hex: Buffer.from(new Uint8Array(value)).toString("hex") };
   throw new TypeError(`a value must be a string or a Uint8Array, not ${shown(value)}: use JSON.stringify(value)`);
 }
 
