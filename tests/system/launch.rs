@@ -39,7 +39,7 @@ impl Launched {
     /// `apolo run` or `apolo dev` with free ports, and with these further words.
     fn node(folder: &Path, command: &str, more: &[&str], variables: &[(&str, &str)]) -> Self {
         let port = |key| format!("--{key}-addr={}", free_address());
-        let ports = ["http", "quic", "gateway", "bot", "discord"].map(port);
+        let ports = ["http", "quic", "gateway", "bot"].map(port);
         let words = [command].into_iter().chain(ports.iter().map(String::as_str));
         Self::start(folder, &words.chain(more.iter().copied()).collect::<Vec<_>>(), variables)
     }

@@ -111,7 +111,7 @@ impl Owner {
     fn start(&self, mut command: Command, flags: &[&str], script: &str) -> NodeProcess {
         let output = File::create(self.path("output")).expect("a file");
         command.args(["dev", "--shards=1", "--guilds=1", "--event-rate=0"]);
-        command.args(["http", "gateway", "discord"].map(|key| format!("--{key}-addr=127.0.0.1:0")));
+        command.args(["http", "gateway"].map(|key| format!("--{key}-addr=127.0.0.1:0")));
         command.args(flags).args(["--", "sh", "-c", script]);
         NodeProcess::start(command.stdout(output.try_clone().expect("a file")).stderr(output))
     }

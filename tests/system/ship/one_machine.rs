@@ -85,7 +85,7 @@ impl OneMachine {
     fn start_node(&mut self) {
         let output = || File::options().append(true).open(self.path("output")).expect("a file");
         let mut run = self.apolo(&[&["run"], self.flags, &["--", "node", "bot.mjs"]].concat());
-        for port in ["HTTP", "QUIC", "GATEWAY", "BOT", "DISCORD"] {
+        for port in ["HTTP", "QUIC", "GATEWAY", "BOT"] {
             run.env(format!("APOLO_{port}_ADDR"), free_address().to_string());
         }
         run.env("DISCORD_API", self.discord.api_url()).env("DISCORD_TOKEN", TOKEN);

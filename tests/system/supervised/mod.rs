@@ -156,8 +156,8 @@ impl Drop for ShellLine {
     }
 }
 
-fn free_ports() -> [(String, String); 5] {
-    ["HTTP", "QUIC", "GATEWAY", "BOT", "DISCORD"]
+fn free_ports() -> [(String, String); 4] {
+    ["HTTP", "QUIC", "GATEWAY", "BOT"]
         .map(|port| (format!("APOLO_{port}_ADDR"), free_address().to_string()))
 }
 
