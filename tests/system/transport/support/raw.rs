@@ -116,6 +116,8 @@ pub(crate) fn hello(cluster: ClusterId, node: NodeId, boot: BootEpoch, purpose: 
         1_u64,
         (0_u64, 0_u64, 0_u64, 0_u64),
         "raw",
+        // The profile, the process, the formats that it reads and allows, and no clock.
+        (0_u8, 0_u64, apolo::Format::MAX, apolo::Format::MAX, None::<u64>),
     );
     let body = postcard::to_stdvec(&body).expect("it fits");
     let mut frame = vec![0];
