@@ -118,7 +118,9 @@ async fn an_old_leader_leaves_the_bot_on_an_upgraded_node_that_is_drained() {
     let (home, old) = (upgrade.home, upgrade.others[0]);
     upgrade.restart(home).await;
     upgrade.machines.answers().await;
-    upgrade.machines.succeed(old, &format!("apolo transfer-leader {}", name(old)));
+    if upgrade.machines.nodes.leader().await != old {
+        upgrade.machines.succeed(old, &format!("apolo transfer-leader {}", name(old)));
+    }
 
     upgrade.machines.succeed(old, &format!("apolo drain {}", name(home)));
     until("the shards have left", async || !upgrade.machines.nodes.has_shards(home).await).await;
