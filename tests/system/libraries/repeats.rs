@@ -203,6 +203,9 @@ async fn a_rolling_upgrade_and_a_rolling_restart_miss_no_message() {
         }
     };
 
+    // The shards get the bot's intents by a resharding, whose switch would wait for the stopped bot.
+    let has_one_set = async || machines.nodes.side_set(home).await.is_none();
+    until("the shards have the bot's intents", has_one_set).await;
     machines.succeed(home, "apolo stop");
     machines.nodes.program = built;
     restart_all(&mut machines).await;
