@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json, value::RawValue};
 
 use apolo_base::config::Intents;
-use apolo_base::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::model::{GuildId, IdentifyFields};
 
 /// The longest property of an IDENTIFY that is stored.
 const PROPERTY_BYTES_MAX: usize = 64;
@@ -131,20 +131,6 @@ impl Identify {
             },
         ];
         parts.into_iter().flatten().collect()
-    }
-}
-
-impl Command {
-    /// One frame for each shard that the command is for.
-    pub(in crate::proxy) fn by_shard(self, total: ShardTotal) -> Vec<(ShardId, String)> {
-        match self {
-            Self::Presence(_) => Vec::new(),
-            Self::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
-            Self::Guilds { op, guilds } => {
-                let frames = split_guilds(op, guilds, |guild| shard_for_guild(guild, total));
-                frames.map(|(guild, frame)| (shard_for_guild(guild, total), frame)).collect()
-            }
-        }
     }
 }
 
