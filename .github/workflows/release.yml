@@ -27,9 +27,6 @@ jobs:
     name: packages (${{ matrix.platform }})
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
-    env:
-      # Replaces the flags in .cargo/config.toml, which would give the binary the features of the tests' libraries.
-      RUSTFLAGS: ""
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v7
@@ -42,13 +39,13 @@ jobs:
         if: runner.os == 'Linux' && !matrix.musl
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
-          docker run --rm --env RUSTFLAGS= --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
+          docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
             cargo build --profile dist --locked --bin apolo
       - name: Build on Alpine, which links musl statically
         if: matrix.musl
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
-          docker run --rm --env RUSTFLAGS= --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-alpine" \
+          docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-alpine" \
             sh -ec 'apk add build-base; cargo build --profile dist --locked --bin apolo'
       - name: Build
         if: runner.os == 'macOS'

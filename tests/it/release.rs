@@ -2,20 +2,19 @@
 
 use std::process::Command;
 
-const WORKFLOW: &str = include_str!("../../.github/workflows/release.yml");
 const DOCKERFILE: &str = include_str!("../../Dockerfile");
 
-/// `.cargo/config.toml` adds the features of the tests' libraries, such as tokio's `test-util`, unless `RUSTFLAGS` is set.
+/// With tokio's `test-util`, every reading of the clock takes a lock, and a caller could stop the time.
 #[test]
-fn no_released_binary_is_built_with_the_flags_of_a_clone() {
-    let steps = WORKFLOW.split("\n      - ");
-    let builds: Vec<_> = steps.filter(|step| step.contains("cargo build")).collect();
+fn a_binary_that_is_built_in_a_clone_has_no_test_clock() {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--frozen", "--edges", "normal", "--invert", "tokio", "--depth", "0", "--format", "{f}"]);
 
-    assert!(WORKFLOW.contains("\n      RUSTFLAGS: \"\"\n") && !builds.is_empty());
-    for step in builds {
-        assert!(!step.contains("docker run") || step.contains("--env RUSTFLAGS= "), "{step}");
-    }
-    assert!(include_str!("../../.dockerignore").lines().any(|line| line == ".cargo"));
+    let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs");
+
+    let features = String::from_utf8(output.stdout).expect("text");
+    assert!(features.contains("time"), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(!features.contains("test-util"), "{features}");
 }
 
 #[test]
