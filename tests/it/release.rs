@@ -8,7 +8,10 @@ const DOCKERFILE: &str = include_str!("../../Dockerfile");
 #[test]
 fn a_binary_that_is_built_in_a_clone_has_no_test_clock() {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["tree", "--frozen", "--edges", "normal", "--invert", "tokio", "--depth", "0", "--format", "{f}"]);
+    cargo.args([
+        "tree", "--frozen", "--edges", "normal", "--invert", "tokio", "--depth", "0", "--format",
+        "{f}",
+    ]);
 
     let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs");
 

@@ -25,7 +25,6 @@
 mod clocks;
 mod congestion;
 mod counters;
-mod debug_text;
 mod dial;
 mod driver;
 mod endpoint;
@@ -41,6 +40,7 @@ pub mod limits;
 mod link;
 mod network;
 mod options;
+mod ordered_watch;
 mod peer;
 mod places;
 mod protocol;

@@ -15,7 +15,7 @@ use apolo_base::log::{debug, info};
 use apolo_base::model::{BootEpoch, NodeId, Unpoisoned as _};
 
 use super::{
-    CloseCode, ConnectionEnded, Peer, debug_text::DebugText, hello::Mismatch, link::PeerLink,
+    CloseCode, ConnectionEnded, Peer, hello::Mismatch, link::PeerLink, ordered_watch::OrderedWatch,
 };
 
 /// Finds a peer's addresses. It is asked before every attempt, so that a pod that comes back with a new address is
@@ -59,7 +59,7 @@ impl fmt::Debug for Addresses {
 pub(super) struct PeerSlot {
     pub(super) node: NodeId,
     /// The connection in use.
-    link: DebugText<Option<Arc<PeerLink>>>,
+    link: OrderedWatch<Option<Arc<PeerLink>>>,
     /// Publishes the connected peer to users of the transport.
     peer: watch::Sender<Option<Peer>>,
     state: Mutex<PeerState>,
@@ -99,7 +99,7 @@ impl PeerSlot {
         };
         Self {
             node,
-            link: DebugText::default(),
+            link: OrderedWatch::default(),
             peer: watch::Sender::new(None),
             state: Mutex::new(state),
         }

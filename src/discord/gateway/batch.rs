@@ -72,7 +72,7 @@ impl ItemBatch {
 
     /// Adds a marker, and hands over everything collected so far.
     ///
-    /// There is always room, because the supervisor waits for [`ItemBatch::has_room_for_markers`] before it opens a
+    /// There is always room, because the connector waits for [`ItemBatch::has_room_for_markers`] before it opens a
     /// connection. If the receiver is gone, the marker is dropped.
     pub(super) fn mark(&mut self, marker: FeedMarker) {
         self.seen = self.intake.level();

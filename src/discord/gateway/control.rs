@@ -1,4 +1,4 @@
-//! What other parts of the node may ask of a running supervisor: to replay events, to end its session, and to send gateway commands.
+//! What other parts of the node may ask of a running connector: to replay events, to end its session, and to send gateway commands.
 
 use std::{
     collections::VecDeque,
@@ -68,7 +68,7 @@ impl ReplayRequests {
     /// [`FeedMarker::SessionStarted`](super::FeedMarker::SessionStarted). The latter comes if the session has ended in
     /// the meantime; the request is then dropped.
     ///
-    /// If there are two requests before the supervisor sees the first, they become one with the lower sequence.
+    /// If there are two requests before the connector sees the first, they become one with the lower sequence.
     pub fn resume_from(
         &self,
         session: SessionNumber,

@@ -82,7 +82,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Waits for the next item. Returns `None` once the supervisor has returned and the queue is empty. Cancel safe.
+    /// Waits for the next item. Returns `None` once the connector has returned and the queue is empty. Cancel safe.
     pub async fn recv(&mut self) -> Option<GatewayItem> {
         poll_fn(|cx| self.poll_taken(cx, FeedQueue::pop)).await
     }

@@ -1,6 +1,6 @@
 //! Keeps one shard connected to Discord: connects, identifies or resumes, reads events, and reconnects.
 //!
-//! twilight-gateway speaks the protocol. A [`Supervisor`] adds what twilight 0.18 leaves to its caller:
+//! twilight-gateway speaks the protocol. A [`Connector`] adds what twilight 0.18 leaves to its caller:
 //!
 //! - a back-off after every close,
 //! - deadlines for HELLO, READY, RESUMED and silence, which a busy shard bears for seconds only (`silence.rs`),
@@ -23,14 +23,14 @@
 //! the deliverer (`agent/deliver`) knows which events have been handled.
 //!
 //! ```text
-//! Discord ──▶ twilight Shard ──▶ Supervisor ──GatewayItem──▶ Feed (bounded queue) ──▶ deliverer
+//! Discord ──▶ twilight Shard ──▶ Connector ──GatewayItem──▶ Feed (bounded queue) ──▶ deliverer
 //!                                 ▲      │
 //! Stop, ReplayRequests, Commands ─┘      ├──▶ ConnectionStatus (watch)
 //!                                        └──▶ Permits
 //! ```
 //!
-//! Order of calls: [`Supervisor::new`] returns the supervisor and its [`Handles`]; [`Supervisor::run`] then loops over
-//! connections (`supervisor.rs`). Each connection has a loop of its own (`connection.rs`), which passes every payload
+//! Order of calls: [`Connector::new`] returns the connector and its [`Handles`]; [`Connector::run`] then loops over
+//! connections (`connector.rs`). Each connection has a loop of its own (`connection.rs`), which passes every payload
 //! to `intake.rs`. When it ends, the reconnect policy (`reconnect`) says what to try next, and when.
 //!
 //! twilight accepts no socket from its caller, so a loopback bridge (`bridge.rs`) joins it to the TLS connection. The
@@ -42,6 +42,7 @@ mod bridge;
 pub mod checkup;
 mod clock;
 mod connection;
+mod connector;
 mod control;
 pub mod dial;
 mod estimate;
@@ -73,7 +74,6 @@ mod sequencer;
 mod silence;
 mod status_publisher;
 mod stop;
-mod supervisor;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -82,6 +82,7 @@ mod twin;
 
 pub use batch::BatchRefusal;
 pub use clock::DiscordClock;
+pub use connector::{Connector, Handles};
 #[cfg(any(test, feature = "testing"))]
 pub use control::test_commands;
 pub use control::{
@@ -109,6 +110,5 @@ pub use rest::{
 pub use script::{Granted, ScriptedGateway};
 pub use status_publisher::{ConnectionAlarm, ReceivedSequence};
 pub use stop::Stop;
-pub use supervisor::{Handles, Supervisor};
 pub use turns::ReconnectTurns;
 pub use twilight_gateway::{EventTypeFlags, Intents};

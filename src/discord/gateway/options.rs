@@ -1,4 +1,4 @@
-//! The options of a shard's supervisor.
+//! The options of a shard's connector.
 
 use std::{fmt, time::Duration};
 
@@ -15,7 +15,7 @@ use apolo_base::model::{
     IdentifyFields, Sequence, Session, SessionNumber, ShardId, ShardTotal, Token,
 };
 
-/// The options of a shard's supervisor.
+/// The options of a shard's connector.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
     /// The shard.

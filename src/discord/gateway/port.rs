@@ -1,4 +1,4 @@
-//! The types that the supervisor shares with the rest of the node.
+//! The types that the connector shares with the rest of the node.
 
 use std::{fmt, time::Duration};
 
@@ -121,7 +121,7 @@ pub(super) const fn meaning(code: u16) -> &'static str {
     }
 }
 
-/// Why a supervisor returned.
+/// Why a connector returned.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Exit {
     /// It was told to stop, or its queue has no reader any more. The session lives on, and can be resumed from the last

@@ -255,21 +255,21 @@ impl ScriptedPeer {
     }
 }
 
-/// A running supervisor.
-pub(super) struct RunningSupervisor {
+/// A running connector.
+pub(super) struct RunningConnector {
     pub(super) handles: Handles,
     pub(super) stop: Stop,
     pub(super) permits: Arc<Granted>,
     task: JoinHandle<Exit>,
 }
 
-impl fmt::Debug for RunningSupervisor {
+impl fmt::Debug for RunningConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunningSupervisor").finish_non_exhaustive()
+        f.debug_struct("RunningConnector").finish_non_exhaustive()
     }
 }
 
-impl RunningSupervisor {
+impl RunningConnector {
     pub(super) fn start(options: GatewayOptions) -> Self {
         Self::start_with(options, Granted::default())
     }
@@ -280,13 +280,13 @@ impl RunningSupervisor {
 
     pub(super) fn start_under(options: GatewayOptions, permits: Granted, stop: Stop) -> Self {
         let permits = Arc::new(permits);
-        let (supervisor, handles) = Supervisor::new(options, Arc::clone(&permits) as _).unwrap();
-        let task = tokio::spawn(supervisor.run(stop.clone()));
+        let (connector, handles) = Connector::new(options, Arc::clone(&permits) as _).unwrap();
+        let task = tokio::spawn(connector.run(stop.clone()));
         Self { handles, stop, permits, task }
     }
 
     pub(super) async fn item(&mut self) -> GatewayItem {
-        within("an item", self.handles.feed.recv()).await.expect("the supervisor runs")
+        within("an item", self.handles.feed.recv()).await.expect("the connector runs")
     }
 
     /// Returns the items up to and including the first one that matches `last`.

@@ -1,4 +1,4 @@
-//! How a supervisor is stopped: in an orderly way, at once, or for a while.
+//! How a connector is stopped: in an orderly way, at once, or for a while.
 
 use std::{
     fmt,
@@ -15,10 +15,10 @@ use std::{
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How often a paused supervisor checks whether it may go on. Only commands and new connections wait for this.
+/// How often a paused connector checks whether it may go on. Only commands and new connections wait for this.
 const PAUSE_CHECK_EVERY: Duration = Duration::from_millis(25);
 
-/// Stops a supervisor, in an orderly way ([`Stop::drain`]) or at once ([`Stop::fence`]).
+/// Stops a connector, in an orderly way ([`Stop::drain`]) or at once ([`Stop::fence`]).
 ///
 /// Both keep the session, so that another node can resume it, except after [`Stop::ending_session`].
 #[derive(Clone, Default)]
@@ -63,7 +63,7 @@ impl Stop {
         Self { ended: Some(Arc::new(ended)), ..Self::default() }
     }
 
-    /// A stop that pauses the supervisor while `paused` returns true. An open connection is still read, and sends its
+    /// A stop that pauses the connector while `paused` returns true. An open connection is still read, and sends its
     /// heartbeats. No connection is opened, and no IDENTIFY, RESUME, command or close frame is sent.
     pub fn pausing(paused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { paused: Some(Arc::new(paused)), ..Self::default() }

@@ -89,7 +89,7 @@ pub enum GuildCopyUpdate {
 
 /// Where to send the changes of a copy.
 #[derive(Clone, Debug)]
-pub struct Feed {
+pub struct StandbyFeed {
     /// The channel for the changes. If it is full, the copy stops sending.
     pub changes: mpsc::Sender<GuildCopyUpdate>,
     /// Notified when the channel has something new.
@@ -122,7 +122,7 @@ pub(super) enum StandbyRequest {
     Position(oneshot::Sender<Option<GuildCopyPosition>>),
     Snapshot {
         have: Option<GuildCopyPosition>,
-        feed: Option<Feed>,
+        feed: Option<StandbyFeed>,
         answer: oneshot::Sender<Option<Snapshot>>,
     },
     Records(GuildId, oneshot::Sender<Option<GuildRecords>>),
@@ -141,7 +141,7 @@ impl Guilds {
         &self,
         shard: ShardId,
         have: Option<GuildCopyPosition>,
-        feed: Option<Feed>,
+        feed: Option<StandbyFeed>,
     ) -> Option<Snapshot> {
         self.lend(shard, |answer| StandbyRequest::Snapshot { have, feed, answer }).await?
     }
@@ -261,7 +261,7 @@ impl Arrival {
 /// Another node that follows a copy.
 #[derive(Debug)]
 pub(super) struct Follower {
-    feed: Feed,
+    feed: StandbyFeed,
     told: Sequence,
     /// How far it has taken the changes. `None` until it has all guilds.
     acknowledged: Option<Sequence>,
@@ -274,7 +274,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) const fn new(feed: Feed, position: Sequence) -> Self {
+    pub(super) const fn new(feed: StandbyFeed, position: Sequence) -> Self {
         Self {
             feed,
             told: position,
@@ -287,7 +287,7 @@ impl Follower {
 
     /// Tells the follower that no more events will come.
     pub(super) fn end(self) {
-        let Feed { changes, bell, .. } = self.feed;
+        let StandbyFeed { changes, bell, .. } = self.feed;
         drop(changes);
         bell.notify_one();
     }
@@ -368,7 +368,7 @@ mod tests {
         position: u64,
     ) -> (Follower, mpsc::Receiver<GuildCopyUpdate>) {
         let (changes, inbox) = mpsc::channel(places);
-        let feed = Feed { changes, bell: Arc::default(), room: room.clone() };
+        let feed = StandbyFeed { changes, bell: Arc::default(), room: room.clone() };
         (Follower::new(feed, Sequence(position)), inbox)
     }
 

@@ -89,7 +89,9 @@ pub use file::pack::{pack, unpack};
 pub use file::record::READY;
 pub use filler::GuildFiller;
 pub use joins::RecentJoins;
-pub use lend::{Feed, GuildCopyPosition, GuildCopyUpdate, GuildRecords, Snapshot, StandbyRoom};
+pub use lend::{
+    GuildCopyPosition, GuildCopyUpdate, GuildRecords, Snapshot, StandbyFeed, StandbyRoom,
+};
 pub use members::{
     KeptMember, LIST_BATCH_BYTES_MAX, LentLists, ListStatus, MemberList, MemberRequest, WantedLists,
 };

@@ -10,9 +10,9 @@
 //! - Nothing is delivered while the node has no lease. Its shards pause, and keep their connections (`lapse.rs`).
 //!
 //! ```text
-//! State (watch) ──▶ Agent ── starts and stops ──▶ Supervisor ── Feed ──▶ Deliverer ──▶ bot
-//!                                                                            │
-//! leader ◀── ReportSender ◀── ShardReport ◀── Agent ◀── Progress ◀───────────┘
+//! State (watch) ──▶ Agent ── starts and stops ──▶ Connector ── Feed ──▶ Deliverer ──▶ bot
+//!                                                                           │
+//! leader ◀── ReportSender ◀── ShardReport ◀── Agent ◀── Progress ◀──────────┘
 //! ```
 //!
 //! Order of calls: [`Agent::new`], then [`Agent::run`], which also renews the lease until all shards have stopped.

@@ -31,8 +31,8 @@ use apolo_base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _, w
 use apolo_base::vital::vital;
 use apolo_consensus::state::{ClusterConfig, Shard};
 use apolo_discord::gateway::{
-    CommittedShard, ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence,
-    ReplayBuffer, Stop, Supervisor,
+    CommittedShard, ConnectionPhase, ConnectionStatus, Connector, Exit, FatalClose, Feed,
+    ReceivedSequence, ReplayBuffer, Stop,
 };
 
 /// How long handlers may run after a stop. Together with closing the connection and the last commit, this stays within
@@ -84,7 +84,7 @@ const LATE_COMMIT_WITHIN: Duration = Duration::from_secs(60);
 /// The connection of a shard that is about to start.
 #[derive(Debug)]
 pub(super) struct ShardConnection {
-    pub(super) supervisor: Supervisor,
+    pub(super) connector: Connector,
     pub(super) feed: Feed,
     /// The session that the last READY started.
     pub(super) begun: watch::Receiver<Option<Session>>,
@@ -95,7 +95,7 @@ pub(super) struct ShardConnection {
 /// A fatal close code is sent to `fatal` at once. Handlers may still run for a while, and no shard should identify in
 /// the meantime.
 pub(super) async fn run(
-    ShardConnection { supervisor, feed, begun }: ShardConnection,
+    ShardConnection { connector, feed, begun }: ShardConnection,
     start: DeliveryStart,
     stop: CancellationToken,
     fenced: impl Future<Output = ()>,
@@ -108,7 +108,7 @@ pub(super) async fn run(
     });
     let (shard, stopped) = (contexts.borrow().shard, connection.clone());
     let gateway = tokio::spawn(vital("a shard's connection", async move {
-        let exit = supervisor.run(stopped).await;
+        let exit = connector.run(stopped).await;
         if let Exit::Halted(code) = exit {
             // This fails if the agent is gone. Then the node is stopping, and no shard identifies.
             let _ = fatal.send((shard, code)).await;

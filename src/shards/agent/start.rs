@@ -22,7 +22,7 @@ use apolo_base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
 use apolo_consensus::lease::Fence;
 use apolo_consensus::state::{ClusterConfig, Shard, State};
 use apolo_discord::gateway::{
-    self, Commands, Intents, ReplayBuffer, ReplayRequests, ResumePoint, Supervisor,
+    self, Commands, Connector, Intents, ReplayBuffer, ReplayRequests, ResumePoint,
 };
 use apolo_discord::guilds::{GuildCopy, GuildReader};
 
@@ -39,7 +39,7 @@ impl Agent {
         let Some((config, held)) = state.config_of(shard).zip(state.shard(shard)) else { return };
         self.halts.remove(shard);
         let options = self.connection(shard, config, held, state.last_session(shard));
-        let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))
+        let (connector, handles) = Connector::new(options, Arc::clone(&self.options.permits))
             .expect("the gateway's URL was admitted when the node started");
         let notice = self.sets.notice_for(shard);
         let role = ShardRole::new(state, shard, handles.received.clone(), notice);
@@ -92,7 +92,7 @@ impl Agent {
         self.options.registry.put(shard, registered(&running, handles.control));
         self.running.insert(shard, running);
         let connection =
-            shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
+            shard::ShardConnection { connector, feed: handles.feed, begun: handles.begun };
         let fatal = self.fatal_sender.clone();
         let run = async move {
             (shard, shard::run(connection, start, stop, lapses.follow(), fatal).await)

@@ -26,7 +26,7 @@ use super::{
 use apolo_base::log::{debug, info};
 use apolo_base::model::{NodeId, ShardId};
 use apolo_consensus::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
-use apolo_discord::guilds::{Feed, GuildCopyUpdate, Guilds, StandbyRoom};
+use apolo_discord::guilds::{GuildCopyUpdate, Guilds, StandbyFeed, StandbyRoom};
 
 /// How long the standby may take to answer.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -207,7 +207,7 @@ impl GuildCopySender {
         for shard in new {
             let have = reaches.remove(&shard).map(Into::into);
             let (sender, changes) = mpsc::channel(CHANGES_MAX);
-            let feed = Feed {
+            let feed = StandbyFeed {
                 changes: sender,
                 bell: Arc::clone(&standby.bell),
                 room: standby.room.clone(),

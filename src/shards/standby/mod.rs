@@ -1,8 +1,8 @@
 //! Copies of a shard's guilds on other nodes, so that they are available when the shard moves.
 //!
 //! ```text
-//!  owner:     Guilds ── Feed ──▶ GuildCopySender (one for each standby) ──▶ stream ──┐
-//!  standby:   Guilds ◀── GuildCopy ◀── GuildCopyServer ◀─────────────────────────────┘
+//!  owner:     Guilds ── StandbyFeed ──▶ GuildCopySender (one for each standby) ──▶ stream ──┐
+//!  standby:   Guilds ◀── GuildCopy ◀── GuildCopyServer ◀────────────────────────────────────┘
 //!  new owner: Guilds ◀── GuildFiller ◀── GuildCopyFetcher ── asks all nodes, fetches from the best
 //! ```
 //!

@@ -10,9 +10,9 @@ use std::{
 use apolo::{
     ShardId, ShardTotal, Token,
     gateway::{
-        Backoff, ConnectionPhase, ConnectionStatus, DiscordRest, Exit, FeedLimits, GatewayOptions,
-        Handles, Hosts, IdentifyProfile, Intents, Permit, PermitError, Permits, RestLimits, Stop,
-        Supervisor,
+        Backoff, ConnectionPhase, ConnectionStatus, Connector, DiscordRest, Exit, FeedLimits,
+        GatewayOptions, Handles, Hosts, IdentifyProfile, Intents, Permit, PermitError, Permits,
+        RestLimits, Stop,
     },
     simulator::{
         EdgeOptions, Injection, Options as SimulatorOptions, Rule, SessionTruth, Simulator, Truth,
@@ -142,7 +142,7 @@ impl Fleet {
     }
 
     fn add(&mut self, options: GatewayOptions, ledger: Arc<Ledger>, pause: Duration) {
-        let (supervisor, handles) = Supervisor::new(options, ledger).unwrap();
+        let (connector, handles) = Connector::new(options, ledger).unwrap();
         let Handles { mut feed, status, .. } = handles;
         let account = Arc::new(Mutex::new(Account::default()));
         let kept = Arc::clone(&account);
@@ -154,7 +154,7 @@ impl Fleet {
                 }
             }
         });
-        let task = tokio::spawn(supervisor.run(self.stop.clone()));
+        let task = tokio::spawn(connector.run(self.stop.clone()));
         self.shards.push(Shard { account, status, task });
     }
 

@@ -1,4 +1,4 @@
-//! Tests the gateway's supervisor against the simulator, with every fault of the catalogue (G1–G16).
+//! Tests the gateway's connector against the simulator, with every fault of the catalogue (G1–G16).
 
 mod account;
 mod fatal;

@@ -27,7 +27,7 @@ async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
     let mut status = fleet.shards[0].status.clone();
     fleet.simulator.inject(Fault::Burst { events_per_second: 5_000.0 }).unwrap();
     let behind = within(status.wait_for(|status| status.phase == ConnectionPhase::Behind)).await;
-    behind.expect("the shard is behind in time").expect("the supervisor lives");
+    behind.expect("the shard is behind in time").expect("the connector lives");
     fleet.simulator.clear_faults();
     fleet.recovers("the burst").await;
 

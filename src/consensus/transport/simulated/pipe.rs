@@ -13,9 +13,9 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::transport::{
     ConnectionEnded, StreamError, StreamRefused,
-    debug_text::DebugText,
     limits::STREAM_WINDOW,
     network::{ReceiveHalf, SendHalf},
+    ordered_watch::OrderedWatch,
 };
 
 use super::SimulatedNetwork;
@@ -27,7 +27,7 @@ pub(super) struct Channel {
     from: SocketAddr,
     to: SocketAddr,
     /// Whether the connection has ended, as seen by the writer and by the reader.
-    ended: [Arc<DebugText<Option<ConnectionEnded>>>; 2],
+    ended: [Arc<OrderedWatch<Option<ConnectionEnded>>>; 2],
     state: Mutex<State>,
 }
 
@@ -53,7 +53,7 @@ impl Channel {
         network: SimulatedNetwork,
         from: SocketAddr,
         to: SocketAddr,
-        ended: [Arc<DebugText<Option<ConnectionEnded>>>; 2],
+        ended: [Arc<OrderedWatch<Option<ConnectionEnded>>>; 2],
     ) -> Arc<Self> {
         Arc::new(Self { network, from, to, ended, state: Mutex::default() })
     }

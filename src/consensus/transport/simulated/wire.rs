@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::transport::{CloseCode, ConnectionEnded, debug_text::DebugText, network::Pipe};
+use crate::transport::{CloseCode, ConnectionEnded, network::Pipe, ordered_watch::OrderedWatch};
 
 use super::{
     SimulatedNetwork,
@@ -26,7 +26,7 @@ pub(super) type Opened = (Instant, Pipe);
 pub(super) struct Wire {
     network: SimulatedNetwork,
     pub(super) ends: [SocketAddr; 2],
-    ended: [Arc<DebugText<Option<ConnectionEnded>>>; 2],
+    ended: [Arc<OrderedWatch<Option<ConnectionEnded>>>; 2],
     opened: [mpsc::UnboundedSender<Opened>; 2],
     pub(super) incoming: [tokio::sync::Mutex<mpsc::UnboundedReceiver<Opened>>; 2],
     channels: Mutex<Vec<Weak<Channel>>>,
@@ -69,7 +69,7 @@ impl Wire {
         usize::from(self.ends[0] != address)
     }
 
-    pub(super) fn watch(&self, side: usize) -> Arc<DebugText<Option<ConnectionEnded>>> {
+    pub(super) fn watch(&self, side: usize) -> Arc<OrderedWatch<Option<ConnectionEnded>>> {
         self.ended[side].clone()
     }
 
@@ -148,7 +148,7 @@ async fn notice_silence(
     wire: Weak<Wire>,
     network: SimulatedNetwork,
     side: usize,
-    ended: Arc<DebugText<Option<ConnectionEnded>>>,
+    ended: Arc<OrderedWatch<Option<ConnectionEnded>>>,
     idle: Duration,
 ) {
     let changes = network.changes();

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::transport::{
-    CertificateIdentity, ConnectionEnded, debug_text::DebugText, network::IncomingHandshake,
+    CertificateIdentity, ConnectionEnded, network::IncomingHandshake, ordered_watch::OrderedWatch,
 };
 
 use super::{SimulatedSocket, wire::Wire};
@@ -50,7 +50,7 @@ const PACKET_SPAN: Duration = Duration::from_millis(2);
 #[derive(Clone, Debug)]
 pub struct SimulatedNetwork {
     world: Arc<Mutex<World>>,
-    changed: Arc<DebugText<u64>>,
+    changed: Arc<OrderedWatch<u64>>,
     /// The runtime on which it was created. Its tasks must not end with the runtime of a node.
     runtime: Option<Handle>,
 }
@@ -207,7 +207,7 @@ impl SimulatedNetwork {
         }
     }
 
-    pub(super) fn changes(&self) -> Arc<DebugText<u64>> {
+    pub(super) fn changes(&self) -> Arc<OrderedWatch<u64>> {
         self.changed.clone()
     }
 

@@ -5,7 +5,7 @@
 //!
 //! A new session starts only if Discord itself says that the old one is gone: op 9 with `d: false`, the close codes
 //! 4003, 4007 and 4009, 4014 for a RESUME, or a second 1000 or 1001 in a row. Failed connects alone never cost a session.
-//! The supervisor adds one case: it identifies after Discord has refused three RESUMEs of a session from another owner.
+//! The connector adds one case: it identifies after Discord has refused three RESUMEs of a session from another owner.
 
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ const SELDOM_MS: u64 = 600_000;
 #[tokio::test(start_paused = true)]
 async fn commands_are_sent_while_connected_and_refused_otherwise() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let presence = r#"{"op":3,"d":{}}"#;
 
     assert_eq!(shard.handles.commands.try_send(presence.into()), Err(CommandError::Disconnected));
@@ -36,7 +36,7 @@ async fn commands_are_sent_while_connected_and_refused_otherwise() {
 #[tokio::test(start_paused = true)]
 async fn commands_beyond_120_in_a_minute_wait_in_order_for_the_next() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready_every("first", SELDOM_MS).await;
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
 
@@ -68,7 +68,7 @@ async fn commands_beyond_120_in_a_minute_wait_in_order_for_the_next() {
 #[tokio::test(start_paused = true)]
 async fn after_a_close_for_the_rate_limit_commands_go_one_a_second() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     gateway.ready("first").await.close(4008).await;
     let (mut peer, _) = gateway.resume().await;
     peer.dispatch(2, "RESUMED").await;

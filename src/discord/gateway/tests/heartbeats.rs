@@ -14,7 +14,7 @@ use apolo_base::model::Checkpoint;
 /// A heartbeat interval that no test reaches, not even with the jitter of the first one.
 const RARE_MS: u64 = 600_000;
 
-fn commit(shard: &RunningSupervisor, session: u64, sequence: u64) {
+fn commit(shard: &RunningConnector, session: u64, sequence: u64) {
     let checkpoint = Checkpoint { session: SessionNumber(session), sequence: Sequence(sequence) };
     let buffer = ReplayBuffer::SMALLEST;
     shard.handles.received.set_committed(CommittedShard { checkpoint, buffer, is_stopping: false });
@@ -27,28 +27,28 @@ async fn send(peer: &mut ScriptedPeer, sequences: impl IntoIterator<Item = u64>)
 }
 
 /// An earlier heartbeat would be taken for the next one, so a command marks the place.
-async fn skip_earlier_heartbeats(shard: &RunningSupervisor, peer: &mut ScriptedPeer) {
+async fn skip_earlier_heartbeats(shard: &RunningConnector, peer: &mut ScriptedPeer) {
     shard.handles.commands.try_send(r#"{"op":4,"d":{}}"#.into()).unwrap();
     peer.expect(4).await;
 }
 
 /// The number in the answer to op 1.
-async fn asked(shard: &RunningSupervisor, peer: &mut ScriptedPeer) -> Option<u64> {
+async fn asked(shard: &RunningConnector, peer: &mut ScriptedPeer) -> Option<u64> {
     skip_earlier_heartbeats(shard, peer).await;
     peer.payload(json!({ "op": 1, "d": null })).await;
     peer.heartbeat().await
 }
 
 /// The number in the next regular heartbeat.
-async fn unasked(shard: &RunningSupervisor, peer: &mut ScriptedPeer) -> Option<u64> {
+async fn unasked(shard: &RunningConnector, peer: &mut ScriptedPeer) -> Option<u64> {
     skip_earlier_heartbeats(shard, peer).await;
     tokio::time::advance(Duration::from_millis(HEARTBEAT_MS)).await;
     peer.heartbeat().await
 }
 
 /// A shard that has resumed session 3 after event 40, and has got these events and RESUMED.
-async fn resumed(gateway: &ScriptedGateway, replay: &[u64]) -> (RunningSupervisor, ScriptedPeer) {
-    let mut shard = RunningSupervisor::start(gateway.resuming(40));
+async fn resumed(gateway: &ScriptedGateway, replay: &[u64]) -> (RunningConnector, ScriptedPeer) {
+    let mut shard = RunningConnector::start(gateway.resuming(40));
     commit(&shard, 3, 40);
     let (mut peer, _) = gateway.resume().await;
     send(&mut peer, replay.iter().copied()).await;
@@ -60,7 +60,7 @@ async fn resumed(gateway: &ScriptedGateway, replay: &[u64]) -> (RunningSuperviso
 #[tokio::test(start_paused = true)]
 async fn heartbeats_name_nothing_before_the_session_is_committed_and_then_its_checkpoint() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     commit(&shard, 0, 7);
     let mut peer = gateway.ready("first").await;
     send(&mut peer, 2..=20).await;
@@ -76,7 +76,7 @@ async fn heartbeats_name_nothing_before_the_session_is_committed_and_then_its_ch
 async fn on_request_heartbeats_name_the_last_event() {
     let gateway = ScriptedGateway::start().await;
     let mut shard =
-        RunningSupervisor::start(GatewayOptions { names_last_event: true, ..gateway.options() });
+        RunningConnector::start(GatewayOptions { names_last_event: true, ..gateway.options() });
     commit(&shard, 1, 12);
     let mut peer = gateway.ready("first").await;
 
@@ -89,7 +89,7 @@ async fn on_request_heartbeats_name_the_last_event() {
 #[tokio::test(start_paused = true)]
 async fn a_session_that_counts_from_zero_names_its_checkpoint_by_discords_number() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.hello().await;
     peer.expect(2).await;
@@ -111,7 +111,7 @@ async fn a_nearly_full_buffer_causes_two_heartbeats_and_then_one_in_five_seconds
     let (gateway, is_paused) = (ScriptedGateway::start().await, Arc::new(AtomicBool::new(false)));
     let shown = Arc::clone(&is_paused);
     let stop = Stop::pausing(move || shown.load(SeqCst));
-    let mut shard = RunningSupervisor::start_under(gateway.options(), Granted::default(), stop);
+    let mut shard = RunningConnector::start_under(gateway.options(), Granted::default(), stop);
     commit(&shard, 1, 10);
     let mut peer = gateway.ready_every("first", RARE_MS).await;
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
@@ -135,7 +135,7 @@ async fn a_nearly_full_buffer_causes_two_heartbeats_and_then_one_in_five_seconds
 #[tokio::test(start_paused = true)]
 async fn the_guilds_of_ready_give_the_size_of_the_buffer() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     commit(&shard, 1, 1);
     let mut peer = gateway.accept().await;
     peer.hello().await;
@@ -153,7 +153,7 @@ async fn the_guilds_of_ready_give_the_size_of_the_buffer() {
 #[tokio::test(start_paused = true)]
 async fn a_replay_without_ready_gives_the_size_of_the_buffer_by_its_guilds() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(0));
+    let mut shard = RunningConnector::start(gateway.resuming(0));
     commit(&shard, 3, 0);
     let (mut peer, _) = gateway.resume().await;
 
@@ -171,7 +171,7 @@ async fn a_heartbeat_never_names_an_event_that_found_no_room_in_the_queue() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.feed.items = 8;
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let mut peer = gateway.ready_every("first", 8_000).await;
 
     send(&mut peer, 2..=50).await;

@@ -1,4 +1,4 @@
-//! The supervisor against a scripted gateway.
+//! The connector against a scripted gateway.
 
 mod bridge;
 mod commands;
@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::{
-    script::{ClientMessage, Granted, RunningSupervisor, ScriptedGateway, within},
+    script::{ClientMessage, Granted, RunningConnector, ScriptedGateway, within},
     *,
 };
 use apolo_base::model::{Sequence, SessionNumber};
@@ -29,7 +29,7 @@ fn fixed_heartbeat() -> String {
 #[tokio::test(start_paused = true)]
 async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
 
     let mut peer = gateway.ready("first").await;
     peer.dispatch(2, "GUILD_CREATE").await;
@@ -51,7 +51,7 @@ async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {
 #[tokio::test(start_paused = true)]
 async fn an_expired_permit_is_not_used_and_another_is_asked_for() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start_with(gateway.options(), Granted::expired(2));
+    let mut shard = RunningConnector::start_with(gateway.options(), Granted::expired(2));
 
     let mut peer = gateway.ready("first").await;
 
@@ -64,7 +64,7 @@ async fn an_expired_permit_is_not_used_and_another_is_asked_for() {
 #[tokio::test(start_paused = true)]
 async fn a_stored_session_is_resumed_at_its_url_without_a_permit() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(40));
+    let mut shard = RunningConnector::start(gateway.resuming(40));
 
     let (mut peer, sequence) = gateway.resume().await;
     peer.dispatch(41, "MESSAGE_CREATE").await;
@@ -87,7 +87,7 @@ async fn a_stored_session_is_resumed_at_its_url_without_a_permit() {
 #[tokio::test(start_paused = true)]
 async fn a_session_that_is_resumed_from_its_beginning_is_the_same_session() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(0));
+    let mut shard = RunningConnector::start(gateway.resuming(0));
 
     let (mut peer, _) = gateway.resume().await;
     peer.send_ready("old", &format!("{}/resume", gateway.url())).await;
@@ -116,7 +116,7 @@ async fn op_7_is_answered_with_close_4000_and_a_resume_within_a_second() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.backoff = Backoff::default();
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let mut peer = gateway.ready("first").await;
     peer.dispatch(2, "GUILD_CREATE").await;
 
@@ -134,7 +134,7 @@ async fn op_7_is_answered_with_close_4000_and_a_resume_within_a_second() {
 #[tokio::test(start_paused = true)]
 async fn op_9_false_loses_the_session_and_identifies() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(40));
+    let mut shard = RunningConnector::start(gateway.resuming(40));
 
     let (mut peer, _) = gateway.resume().await;
     peer.payload(serde_json::json!({"op": 9, "d": false})).await;
@@ -163,13 +163,13 @@ async fn op_9_false_loses_the_session_and_identifies() {
 async fn each_close_code_leads_to_a_resume_a_new_session_or_a_halt() {
     for code in [4000, 4001, 4002, 4005, 4006, 4008, 1000, 1011] {
         let gateway = ScriptedGateway::start().await;
-        let _shard = RunningSupervisor::start(gateway.resuming(7));
+        let _shard = RunningConnector::start(gateway.resuming(7));
         gateway.resume().await.0.close(code).await;
         assert_eq!(gateway.resume().await.1, 7, "{code}");
     }
     for code in [4003, 4007, 4009] {
         let gateway = ScriptedGateway::start().await;
-        let mut shard = RunningSupervisor::start(gateway.resuming(7));
+        let mut shard = RunningConnector::start(gateway.resuming(7));
         gateway.resume().await.0.close(code).await;
         gateway.ready("next").await;
         let lost = shard.item().await;
@@ -184,7 +184,7 @@ async fn each_close_code_leads_to_a_resume_a_new_session_or_a_halt() {
     }
     for code in [4004, 4010, 4011, 4012, 4013, 4014] {
         let gateway = ScriptedGateway::start().await;
-        let shard = RunningSupervisor::start(gateway.resuming(7));
+        let shard = RunningConnector::start(gateway.resuming(7));
         gateway.resume().await.0.close(code).await;
         assert_eq!(shard.exit().await, Exit::Halted(FatalClose(code)));
         gateway.stays_alone(Duration::from_millis(100)).await;
@@ -194,7 +194,7 @@ async fn each_close_code_leads_to_a_resume_a_new_session_or_a_halt() {
 #[tokio::test(start_paused = true)]
 async fn a_second_normal_close_in_a_row_gives_the_session_up() {
     let gateway = ScriptedGateway::start().await;
-    let _shard = RunningSupervisor::start(gateway.resuming(7));
+    let _shard = RunningConnector::start(gateway.resuming(7));
 
     gateway.resume().await.0.close(1000).await;
     gateway.resume().await.0.close(1001).await;
@@ -205,7 +205,7 @@ async fn a_second_normal_close_in_a_row_gives_the_session_up() {
 #[tokio::test(start_paused = true)]
 async fn a_resume_url_that_fails_is_left_for_the_main_url_once() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(7));
+    let mut shard = RunningConnector::start(gateway.resuming(7));
 
     drop(gateway.socket().await);
     let (mut peer, sequence) = gateway.resume().await;
@@ -220,7 +220,7 @@ async fn a_resume_url_that_fails_is_left_for_the_main_url_once() {
 #[tokio::test(start_paused = true)]
 async fn connects_that_fail_never_lead_to_an_identify() {
     let gateway = ScriptedGateway::start().await;
-    let _shard = RunningSupervisor::start(gateway.resuming(7));
+    let _shard = RunningConnector::start(gateway.resuming(7));
 
     for _ in 0..6 {
         drop(gateway.socket().await);
@@ -234,7 +234,7 @@ async fn a_connection_dropped_without_a_close_frame_is_reopened_only_after_the_b
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.backoff.fast = (Duration::from_millis(300), Duration::from_millis(300));
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let peer = gateway.ready("first").await;
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
 
@@ -249,7 +249,7 @@ async fn a_connection_dropped_without_a_close_frame_is_reopened_only_after_the_b
 async fn a_resume_url_elsewhere_is_never_connected_to() {
     let gateway = ScriptedGateway::start().await;
     let elsewhere = ScriptedGateway::at("127.0.0.2").await;
-    let _shard = RunningSupervisor::start(gateway.options());
+    let _shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.hello().await;
     peer.expect(2).await;
@@ -265,7 +265,7 @@ async fn a_resume_url_elsewhere_is_never_connected_to() {
 #[tokio::test(start_paused = true)]
 async fn duplicates_are_dropped_and_holes_are_passed_over_on_the_same_connection() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
 
     for sequence in [2, 2, 1, 3, 5, 900, 901] {
@@ -279,7 +279,7 @@ async fn duplicates_are_dropped_and_holes_are_passed_over_on_the_same_connection
 #[tokio::test(start_paused = true)]
 async fn one_sequence_far_ahead_costs_neither_the_connection_nor_what_follows() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
 
     for sequence in [2, u64::MAX, 3, 4] {
@@ -295,7 +295,7 @@ async fn payloads_that_cannot_be_read_cost_no_connection() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.resuming(7);
     options.payload.bytes = 1_000;
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let (mut peer, _) = gateway.resume().await;
     peer.dispatch(8, "RESUMED").await;
     let cut_off = r#"{"op":0,"s":9,"d":{"#;
@@ -324,7 +324,7 @@ async fn payloads_that_cannot_be_read_cost_no_connection() {
 #[tokio::test(start_paused = true)]
 async fn a_broken_stream_is_resumed_and_then_passed_over() {
     let gateway = ScriptedGateway::start().await;
-    let _shard = RunningSupervisor::start(gateway.resuming(7));
+    let _shard = RunningConnector::start(gateway.resuming(7));
 
     for expected in [7, 7, 8] {
         let (mut peer, sequence) = gateway.resume().await;
@@ -336,7 +336,7 @@ async fn a_broken_stream_is_resumed_and_then_passed_over() {
 #[tokio::test(start_paused = true)]
 async fn a_frame_that_twilight_panics_on_ends_the_connection_alone() {
     let gateway = ScriptedGateway::start().await;
-    let _shard = RunningSupervisor::start(gateway.resuming(7));
+    let _shard = RunningConnector::start(gateway.resuming(7));
 
     gateway.accept().await.hello_every(0).await;
     gateway.accept().await.hello_every(u64::MAX).await;
@@ -350,7 +350,7 @@ async fn hello_resumed_and_silence_have_their_deadlines() {
     let mut options = gateway.resuming(7);
     options.timers.hello = Duration::from_millis(100);
     options.timers.resumed = Duration::from_millis(100);
-    let _shard = RunningSupervisor::start(options);
+    let _shard = RunningConnector::start(options);
 
     let _no_hello = gateway.accept().await;
     let (_no_resumed, _) = gateway.resume().await;
@@ -367,7 +367,7 @@ async fn a_ready_that_does_not_come_costs_one_identify() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.timers.ready = Duration::from_millis(100);
-    let shard = RunningSupervisor::start(options);
+    let shard = RunningConnector::start(options);
 
     for _ in 0..2 {
         let mut peer = gateway.accept().await;
@@ -381,7 +381,7 @@ async fn a_ready_that_does_not_come_costs_one_identify() {
 #[tokio::test(start_paused = true)]
 async fn a_zombie_is_left_with_its_session() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.hello_every(150).await;
     peer.expect(2).await;
@@ -400,7 +400,7 @@ async fn a_slow_reader_stops_neither_heartbeats_nor_the_session() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.feed.items = 6;
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let mut peer = gateway.accept().await;
     peer.hello_every(100).await;
     peer.expect(2).await;
@@ -427,7 +427,7 @@ async fn a_burst_that_is_taken_in_time_is_held_back_and_costs_no_resume() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.feed.items = 6;
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
     let mut peer = gateway.ready("first").await;
     for sequence in 2..=100 {
         peer.dispatch(sequence, "TYPING_START").await;
@@ -451,7 +451,7 @@ async fn a_bot_that_loses_its_session_behind_identifies_at_each_return() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.feed.items = 8;
-    let mut shard = RunningSupervisor::start(options);
+    let mut shard = RunningConnector::start(options);
 
     for nth in 1..=3 {
         // Reading pauses for 50 ms at most.
@@ -475,7 +475,7 @@ async fn a_bot_that_loses_its_session_behind_identifies_at_each_return() {
 #[tokio::test(start_paused = true)]
 async fn a_shard_whose_identifies_fail_waits_ever_longer_and_says_so() {
     let gateway = ScriptedGateway::start().await;
-    let shard = RunningSupervisor::start(gateway.options());
+    let shard = RunningConnector::start(gateway.options());
     let mut status = shard.handles.status.clone();
     let refuse = async {
         loop {
@@ -500,7 +500,7 @@ async fn a_shard_whose_identifies_fail_waits_ever_longer_and_says_so() {
 #[tokio::test(start_paused = true)]
 async fn the_bot_can_go_back_in_its_session() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
     for sequence in 2..=5 {
         peer.dispatch(sequence, "TYPING_START").await;
@@ -524,20 +524,20 @@ async fn the_bot_can_go_back_in_its_session() {
 #[tokio::test(start_paused = true)]
 async fn draining_closes_with_4000_and_a_fence_says_nothing() {
     let gateway = ScriptedGateway::start().await;
-    let shard = RunningSupervisor::start(gateway.options());
+    let shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
     shard.stop.drain();
     assert_eq!(peer.expect_close().await, Some(4000));
     assert_eq!(shard.exit().await, Exit::Stopped);
 
-    let shard = RunningSupervisor::start(gateway.options());
+    let shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("second").await;
     shard.stop.fence();
     assert_eq!(peer.expect_close().await, None);
     assert_eq!(shard.exit().await, Exit::Stopped);
 }
 
-/// Fences the shard when the supervisor wakes it.
+/// Fences the shard when the connector wakes it.
 struct FenceWhenWoken(Stop);
 
 impl Wake for FenceWhenWoken {
@@ -549,11 +549,11 @@ impl Wake for FenceWhenWoken {
 #[tokio::test(start_paused = true)]
 async fn a_fence_that_falls_amid_a_burst_leaves_the_rest_of_it_unread() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
     while shard.handles.feed.try_recv().is_some() {}
-    // The supervisor wakes the queue's reader at once, within the poll that reads the event from the socket.
+    // The connector wakes the queue's reader at once, within the poll that reads the event from the socket.
     let waker = Arc::new(FenceWhenWoken(shard.stop.clone())).into();
     let waiting = pin!(shard.handles.feed.recv()).poll(&mut Context::from_waker(&waker));
     assert!(waiting.is_pending());
@@ -562,7 +562,7 @@ async fn a_fence_that_falls_amid_a_burst_leaves_the_rest_of_it_unread() {
         peer.dispatch(sequence, "TYPING_START").await;
     }
     let fenced = async {
-        // Don't receive anything before the fence, or the supervisor would wake the new reader instead.
+        // Don't receive anything before the fence, or the connector would wake the new reader instead.
         while !shard.stop.is_fenced() {
             tokio::task::yield_now().await;
         }
@@ -580,9 +580,9 @@ async fn a_fence_that_falls_amid_a_burst_leaves_the_rest_of_it_unread() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_is_gone_ends_the_supervisor() {
+async fn a_reader_that_is_gone_ends_the_connector() {
     let gateway = ScriptedGateway::start().await;
-    let RunningSupervisor { handles, stop, .. } = RunningSupervisor::start(gateway.options());
+    let RunningConnector { handles, stop, .. } = RunningConnector::start(gateway.options());
     let mut peer = gateway.ready("first").await;
     drop(handles.feed);
     peer.dispatch(2, "TYPING_START").await;

@@ -1,4 +1,4 @@
-//! A supervisor whose node has no lease.
+//! A connector whose node has no lease.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -6,11 +6,11 @@ use serde_json::json;
 
 use super::*;
 
-fn pausable(options: GatewayOptions) -> (RunningSupervisor, Arc<AtomicBool>) {
+fn pausable(options: GatewayOptions) -> (RunningConnector, Arc<AtomicBool>) {
     let is_paused = Arc::new(AtomicBool::new(false));
     let shown = Arc::clone(&is_paused);
     let stop = Stop::pausing(move || shown.load(SeqCst));
-    (RunningSupervisor::start_under(options, Granted::default(), stop), is_paused)
+    (RunningConnector::start_under(options, Granted::default(), stop), is_paused)
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +53,7 @@ async fn a_paused_shard_neither_resumes_nor_connects() {
 #[tokio::test(start_paused = true)]
 async fn a_new_owner_identifies_if_discord_keeps_the_session_for_the_old_one() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.resuming(40));
+    let mut shard = RunningConnector::start(gateway.resuming(40));
 
     for _ in 0..3 {
         let (mut peer, _) = gateway.resume().await;

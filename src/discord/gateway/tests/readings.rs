@@ -22,7 +22,7 @@ async fn every_answer_to_a_resume_leads_to_a_ready_shard_on_the_same_connection(
     ];
     for (reading, answer, expected) in answers {
         let gateway = ScriptedGateway::start().await;
-        let mut shard = RunningSupervisor::start(gateway.resuming(7));
+        let mut shard = RunningConnector::start(gateway.resuming(7));
         let (mut peer, _) = gateway.resume().await;
 
         for payload in answer {
@@ -42,7 +42,7 @@ async fn a_resume_url_may_have_a_slash_or_a_query_or_be_missing() {
     let cases = [("/resume", "/resume/"), ("/resume/", "/resume/"), ("/?v=9&x", "/"), ("", "/")];
     for (url, path) in cases {
         let gateway = ScriptedGateway::start().await;
-        let _shard = RunningSupervisor::start(gateway.options());
+        let _shard = RunningConnector::start(gateway.options());
         let mut peer = gateway.accept().await;
         peer.hello().await;
         peer.expect(2).await;
@@ -52,7 +52,7 @@ async fn a_resume_url_may_have_a_slash_or_a_query_or_be_missing() {
         assert_eq!(gateway.resume().await.0.path, path, "{url}");
     }
     let gateway = ScriptedGateway::start().await;
-    let _shard = RunningSupervisor::start(gateway.options());
+    let _shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.hello().await;
     peer.expect(2).await;
@@ -67,7 +67,7 @@ async fn a_resume_url_may_have_a_slash_or_a_query_or_be_missing() {
 #[tokio::test(start_paused = true)]
 async fn unknown_keys_and_opcodes_and_an_early_heartbeat_request_change_nothing() {
     let gateway = ScriptedGateway::start().await;
-    let mut shard = RunningSupervisor::start(gateway.options());
+    let mut shard = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.payload(json!({"op": 1, "d": null})).await;
     peer.payload(json!({"op": 10, "new": {}, "d": {"heartbeat_interval": 60_000, "new": [1]}}))
@@ -88,7 +88,7 @@ async fn unknown_keys_and_opcodes_and_an_early_heartbeat_request_change_nothing(
 #[tokio::test(start_paused = true)]
 async fn a_session_that_counts_from_zero_is_raised_by_one_also_for_its_next_owner() {
     let gateway = ScriptedGateway::start().await;
-    let mut first = RunningSupervisor::start(gateway.options());
+    let mut first = RunningConnector::start(gateway.options());
     let mut peer = gateway.accept().await;
     peer.hello().await;
     peer.expect(2).await;
@@ -106,7 +106,7 @@ async fn a_session_that_counts_from_zero_is_raised_by_one_also_for_its_next_owne
     first.stop.drain();
     first.exit().await;
     let resume = Some(ResumePoint { session, after: Sequence(2) });
-    let mut next = RunningSupervisor::start(GatewayOptions { resume, ..gateway.options() });
+    let mut next = RunningConnector::start(GatewayOptions { resume, ..gateway.options() });
     let (mut peer, after) = gateway.resume().await;
     peer.dispatch(2, "TYPING_START").await;
 

@@ -11,8 +11,8 @@ use super::{super::script::ScriptedPeer, *};
 const LAST: u64 = 1 + 24 * 50;
 
 /// A shard that has got 1,000 events a second.
-async fn busy(gateway: &ScriptedGateway, stop: Stop) -> (RunningSupervisor, ScriptedPeer) {
-    let mut shard = RunningSupervisor::start_under(gateway.options(), Granted::default(), stop);
+async fn busy(gateway: &ScriptedGateway, stop: Stop) -> (RunningConnector, ScriptedPeer) {
+    let mut shard = RunningConnector::start_under(gateway.options(), Granted::default(), stop);
     // No regular heartbeat is likely to come during the test.
     let mut peer = gateway.ready_every("first", 600_000).await;
     let mut ticks = interval(Duration::from_millis(50));

@@ -1,7 +1,7 @@
 //! A session's subscription to one shard, and how far its process has come there.
 //!
 //! When a shard moves, the new owner does not know which events the process has. So the session remembers that in a
-//! `Feed`, and subscribes at the new owner from there. The process notices nothing.
+//! `ShardFeed`, and subscribes at the new owner from there. The process notices nothing.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,7 +19,7 @@ const ALIVE_EVERY: Duration = Duration::from_secs(1);
 const LENT_KEPT_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct ShardFeed {
     pub(super) channel: Option<Channel>,
     /// The owner that had sent the guilds, if its channel ended before the events started. While the shard stays at that
     /// owner, the next subscription can wait, so that an old process keeps getting the events.
@@ -93,7 +93,7 @@ pub(super) enum FeedStage {
     Relieved(Instant),
 }
 
-impl Feed {
+impl ShardFeed {
     pub(super) fn new(needs: Needs) -> Self {
         let (written, handled, gone) = Default::default();
         let (early, singles) = Default::default();
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn no_event_is_written_twice_whether_it_comes_early_or_in_order() {
-        let mut feed = Feed::new(Needs::Nothing);
+        let mut feed = ShardFeed::new(Needs::Nothing);
         let events = [
             (1, false),
             (3, true),
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_process_that_has_handed_over_remembers_only_its_newest_lent_events() {
-        let mut feed = Feed { stage: FeedStage::Released, ..Feed::new(Needs::Nothing) };
+        let mut feed = ShardFeed { stage: FeedStage::Released, ..ShardFeed::new(Needs::Nothing) };
         let at = |sequence| Checkpoint { session: SessionNumber(1), sequence: Sequence(sequence) };
 
         for sequence in 1..=LENT_KEPT_MAX as u64 + 1 {

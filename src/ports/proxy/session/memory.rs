@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::{
-    BotSession, Phase, commands::ShownPresence, feed::Feed, knowledge::ProcessKnowledge,
+    BotSession, Phase, commands::ShownPresence, feed::ShardFeed, knowledge::ProcessKnowledge,
     progress::ReadProgress,
 };
 use apolo_base::model::{BotShard, ShardId, ShardTotal};
@@ -32,7 +32,7 @@ pub(in crate::proxy) struct KnownProcess {
     /// `None` stands for the presence in the process's IDENTIFY.
     pub(super) presence: Option<ShownPresence>,
     /// Which events the process has got, by the bot shard that they were sent to.
-    pub(super) feeds: BTreeMap<(BotShard, ShardTotal, ShardId), Feed>,
+    pub(super) feeds: BTreeMap<(BotShard, ShardTotal, ShardId), ShardFeed>,
     /// Whether its events have yet to wait for its ready listeners.
     pub(super) is_unstarted: bool,
 }

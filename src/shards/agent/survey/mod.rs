@@ -27,7 +27,7 @@ use crate::standby::{GuildCopies, GuildCopyHandover};
 use apolo_base::log::{info, warn};
 use apolo_base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
 use apolo_consensus::state::State;
-use apolo_discord::gateway::{ConnectionPhase, Supervisor};
+use apolo_discord::gateway::{ConnectionPhase, Connector};
 
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
@@ -130,13 +130,13 @@ impl Agent {
         let Some(held) = self.running.get_mut(&shard) else { return };
         let Some(filler) = held.shared.guilds.filler() else { return };
         let permit = Permit::new(Arc::clone(&self.options.permits));
-        // Without a session to resume, the supervisor identifies.
+        // Without a session to resume, the connector identifies.
         let options = apolo_discord::gateway::GatewayOptions { resume: None, ..options };
-        let (supervisor, handles) = Supervisor::new(options, Arc::new(permit.clone()))
+        let (connector, handles) = Connector::new(options, Arc::new(permit.clone()))
             .expect("the gateway's URL was admitted when the node started");
         let withdraw = held.stop.child_token();
         let survey = Survey {
-            supervisor,
+            connector,
             feed: handles.feed,
             guilds: held.shared.guilds.clone(),
             filler,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use apolo_base::model::ShardId;
 use apolo_consensus::lease::Fence;
 use apolo_discord::gateway::{
-    self, ConnectionStatus, Feed, GatewayItem, PermitError, Permits, Stop, Supervisor,
+    self, ConnectionStatus, Connector, Feed, GatewayItem, PermitError, Permits, Stop,
 };
 use apolo_discord::guilds::{GuildFiller, GuildReader};
 
@@ -89,7 +89,7 @@ impl Permits for Permit {
 
 /// A survey that is about to start.
 pub(super) struct Survey {
-    pub(super) supervisor: Supervisor,
+    pub(super) connector: Connector,
     pub(super) feed: Feed,
     pub(super) guilds: GuildReader,
     pub(super) filler: GuildFiller,
@@ -105,7 +105,7 @@ impl Survey {
     pub(super) async fn run(self) -> SurveyEnd {
         // 1. Make sure that it is needed. After the shard's own READY, a guild copy looks incomplete until its thread
         //    gets to that.
-        let Self { supervisor, mut feed, guilds, mut filler, permit, own, fence, stop } = self;
+        let Self { connector, mut feed, guilds, mut filler, permit, own, fence, stop } = self;
         let is_needed = tokio::select! {
             biased;
             () = stop.cancelled() => false,
@@ -118,7 +118,7 @@ impl Survey {
         // 2. Open the session, and take guilds until all have arrived or something else ends the survey.
         let down = fence.clone();
         let connection = Stop::guarded(move || down.is_down()).ending_session();
-        let mut gateway = tokio::spawn(supervisor.run(connection.clone()));
+        let mut gateway = tokio::spawn(connector.run(connection.clone()));
         let end = tokio::select! {
             biased;
             () = fence.fallen() => {
@@ -216,13 +216,13 @@ mod tests {
         copy.begin_session(&SessionId("own".to_owned()));
         assert!(guilds.is_still_lacking().await);
         let permit = Permit::new(Arc::new(Granted::default()));
-        let (supervisor, handles) =
-            Supervisor::new(discord.options(), Arc::new(permit.clone())).unwrap();
+        let (connector, handles) =
+            Connector::new(discord.options(), Arc::new(permit.clone())).unwrap();
         let session = Some(SessionNumber(1));
         let own =
             watch::Sender::new(ConnectionStatus { session, ..handles.status.borrow().clone() });
         let survey = Survey {
-            supervisor,
+            connector,
             feed: handles.feed,
             filler: guilds.filler().unwrap(),
             guilds,

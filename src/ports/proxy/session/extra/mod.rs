@@ -19,7 +19,7 @@ use super::{
     CHECK_EVERY, HELD_COMMANDS_MAX, SILENT,
     calls::{Calls, is_voice_command, joins_call},
     commands::{CommandQueues, MemberAnswers, ShownPresence},
-    feed::Feed,
+    feed::ShardFeed,
     intents::IntentFilter,
     knowledge::{Effect, ProcessKnowledge},
     life::{SessionLife, WaitFacts},
@@ -372,7 +372,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         match content {
             UpdateContent::Event(event) => {
                 let feed = self.known.feeds.entry((source, shards, shard));
-                let feed = feed.or_insert_with(|| Feed::new(Needs::Nothing));
+                let feed = feed.or_insert_with(|| ShardFeed::new(Needs::Nothing));
                 let name = event.name.as_str();
                 let is_own = name == "READY"
                     || BotShard::of_event(own.total, event.guild, (shard, shards)) == own;

@@ -13,7 +13,7 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    feed::{Channel, Feed, FeedStage, LastAcknowledgement, MissedChanges},
+    feed::{Channel, FeedStage, LastAcknowledgement, MissedChanges, ShardFeed},
     progress::WrittenEvent,
 };
 use crate::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
@@ -41,7 +41,7 @@ const RELIEVED_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Subscriptions {
     bot_shard: BotShard,
     claim: Epoch,
-    feeds: BTreeMap<ShardId, Feed>,
+    feeds: BTreeMap<ShardId, ShardFeed>,
     /// Where the owners' messages go.
     inbox: mpsc::UnboundedSender<Tagged<ToEntry>>,
     /// Counts the channels.
@@ -107,7 +107,7 @@ impl Subscriptions {
         Self {
             bot_shard,
             claim,
-            feeds: shards.map(|shard| (shard, Feed::new(needs))).collect(),
+            feeds: shards.map(|shard| (shard, ShardFeed::new(needs))).collect(),
             inbox,
             tags: 0,
             window: 0,
@@ -121,7 +121,7 @@ impl Subscriptions {
     }
 
     /// Passes over the events of a shard that the process has got in its last role.
-    pub(super) fn continue_after(&mut self, shard: ShardId, before: Feed) {
+    pub(super) fn continue_after(&mut self, shard: ShardId, before: ShardFeed) {
         if let Some(feed) = self.feeds.get_mut(&shard) {
             feed.written = before.written;
             feed.handled = before.written;
@@ -151,8 +151,8 @@ impl Subscriptions {
     }
 
     /// Ends all channels, and returns how far the process has come.
-    pub(super) fn into_feeds(self) -> impl Iterator<Item = (ShardId, Feed)> {
-        self.feeds.into_iter().map(|(shard, feed)| (shard, Feed { channel: None, ..feed }))
+    pub(super) fn into_feeds(self) -> impl Iterator<Item = (ShardId, ShardFeed)> {
+        self.feeds.into_iter().map(|(shard, feed)| (shard, ShardFeed { channel: None, ..feed }))
     }
 
     /// Begins anew with other shards, after a resharding.
@@ -163,7 +163,7 @@ impl Subscriptions {
             .into_iter()
             .find(|needs| self.feeds.values().any(|it| it.needs == *needs));
         self.feeds =
-            shards.map(|shard| (shard, Feed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
+            shards.map(|shard| (shard, ShardFeed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
     }
 
     /// Lets the next subscriptions ask for the guilds, unless the session has yet to learn which ones its process has.
@@ -205,7 +205,7 @@ impl Subscriptions {
             let feed = self.feeds.get_mut(&shard).filter(|it| matches!(it.stage, FeedStage::Asked));
             let Some((feed, owner)) = feed.zip(owner_of(shard)) else { continue };
             self.window = window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
-            let Feed { needs, written, handled, .. } = *feed;
+            let ShardFeed { needs, written, handled, .. } = *feed;
             let (bot_shard, claim, window) = (self.bot_shard, self.claim, self.window);
             let subscribe = Subscribe { bot_shard, claim, needs, written, handled, window };
             let outlet = open(owner.node, shard, subscribe, Outlet::new(&self.inbox, tag));
@@ -394,7 +394,7 @@ impl Subscriptions {
         }
     }
 
-    /// See [`Feed::take_missed`].
+    /// See [`ShardFeed::take_missed`].
     pub(super) fn take_missed(&mut self, shard: ShardId) -> Option<Vec<WaitingEvent>> {
         self.feeds.get_mut(&shard)?.take_missed()
     }
@@ -429,7 +429,7 @@ impl Subscriptions {
     /// The shards whose guilds are not all written yet.
     pub(super) fn lacking_guilds(&self) -> impl Iterator<Item = ShardId> {
         let lacks =
-            |it: &Feed| it.needs == Needs::Guilds && !matches!(it.stage, FeedStage::Started);
+            |it: &ShardFeed| it.needs == Needs::Guilds && !matches!(it.stage, FeedStage::Started);
         self.feeds.iter().filter(move |(_, feed)| lacks(feed)).map(|(shard, _)| *shard)
     }
 }
@@ -500,7 +500,7 @@ impl Subscriptions {
         self.handle(events);
     }
 
-    /// Whether the shard's owner is in a hurry. See `Feed::needs_acknowledgement`.
+    /// Whether the shard's owner is in a hurry. See `ShardFeed::needs_acknowledgement`.
     pub(super) fn needs_acknowledgement(&self, shard: ShardId) -> bool {
         self.feeds.get(&shard).is_some_and(|feed| feed.needs_acknowledgement)
     }

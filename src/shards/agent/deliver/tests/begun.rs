@@ -4,7 +4,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::agent::shard::{self, ShardConnection, ShardEnd};
-use apolo_discord::gateway::{Granted, ScriptedGateway, Supervisor};
+use apolo_discord::gateway::{Connector, Granted, ScriptedGateway};
 
 /// How the shard is stopped.
 #[derive(Clone, Copy)]
@@ -17,8 +17,8 @@ enum Ends {
 async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let gateway = ScriptedGateway::start().await;
     let permits = Arc::new(Granted::default());
-    let (supervisor, handles) = Supervisor::new(gateway.options(), permits).unwrap();
-    let connection = ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
+    let (connector, handles) = Connector::new(gateway.options(), permits).unwrap();
+    let connection = ShardConnection { connector, feed: handles.feed, begun: handles.begun };
     let (fence, stop) = (Fence::default(), CancellationToken::new());
     let (_committed, states) = watch::channel(Arc::new(state));
     let log = Arc::new(FakeLog::default());

@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 use apolo_base::model::Unpoisoned as _;
 
 #[derive(Debug, Default)]
-pub(super) struct DebugText<T> {
+pub(super) struct OrderedWatch<T> {
     value: Mutex<T>,
     changed: Notify,
 }
 
-impl<T: Clone> DebugText<T> {
+impl<T: Clone> OrderedWatch<T> {
     pub(super) fn get(&self) -> T {
         self.value.lock().unpoisoned().clone()
     }

@@ -39,7 +39,7 @@ const REFUSALS_MAX: u32 = 3;
 
 /// Keeps one shard connected. See the [module](super).
 #[derive(Debug)]
-pub struct Supervisor {
+pub struct Connector {
     options: GatewayOptions,
     main_url: String,
     permits: Arc<dyn Permits>,
@@ -52,7 +52,7 @@ pub struct Supervisor {
     refusals: Option<u32>,
 }
 
-/// The parts of a supervisor that the rest of the node uses.
+/// The parts of a connector that the rest of the node uses.
 #[derive(Debug)]
 pub struct Handles {
     /// The queue with the shard's events.
@@ -65,13 +65,13 @@ pub struct Handles {
     pub status: watch::Receiver<ConnectionStatus>,
     /// The last sequence received.
     pub received: ReceivedSequence,
-    /// The session that the last READY started, until Discord drops it. It can still be read after the supervisor has
+    /// The session that the last READY started, until Discord drops it. It can still be read after the connector has
     /// ended.
     pub begun: watch::Receiver<Option<Session>>,
 }
 
-impl Supervisor {
-    /// Creates a supervisor. It does nothing until [`Supervisor::run`] is called.
+impl Connector {
+    /// Creates a connector. It does nothing until [`Connector::run`] is called.
     ///
     /// # Errors
     ///
@@ -90,7 +90,7 @@ impl Supervisor {
         let core = ShardMemory::new(intake, publisher, &options);
         let reconnect = ReconnectPolicy::new(options.backoff);
         let handles = Handles { feed, control: control.clone(), commands, status, received, begun };
-        let supervisor = Self {
+        let connector = Self {
             options,
             main_url,
             permits,
@@ -101,7 +101,7 @@ impl Supervisor {
             slowed_until: None,
             refusals: Some(0),
         };
-        Ok((supervisor, handles))
+        Ok((connector, handles))
     }
 
     /// Keeps the shard connected until it is told to stop, or Discord closes the connection with a fatal code.
