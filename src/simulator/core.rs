@@ -350,7 +350,7 @@ impl SimulatorCore {
             for session in late {
                 self.end_session(state, &session, SessionEnd::TimedOut);
             }
-            state.release_held();
+            state.release_delayed();
             if state.distortion.delay_ms > 0 {
                 state.wake_writers();
             }

@@ -60,7 +60,7 @@ fn strike(core: &Arc<SimulatorCore>, injection: &Injection, reach: ConnectionRea
     let fault = &injection.fault;
     lock(&core.armed).count(fault);
     match fault {
-        Fault::Stall | Fault::Trickle { .. } | Fault::HalfOpen => hold_up(core, injection, reach),
+        Fault::Stall | Fault::Trickle { .. } | Fault::HalfOpen => throttle(core, injection, reach),
         Fault::Garbage { what } => {
             let _ = reach.orders.try_send(Order::Garbage(what.clone()));
         }
@@ -119,7 +119,7 @@ fn answer(core: &Arc<SimulatorCore>, fault: &Fault, reach: ConnectionReach) {
     }
 }
 
-fn hold_up(core: &Arc<SimulatorCore>, injection: &Injection, reach: ConnectionReach) {
+fn throttle(core: &Arc<SimulatorCore>, injection: &Injection, reach: ConnectionReach) {
     let flow = if let Fault::Trickle { bytes_per_second } = injection.fault {
         WireFlow::Trickle(bytes_per_second)
     } else {

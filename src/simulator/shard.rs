@@ -37,7 +37,7 @@ pub(super) struct ShardState {
     pub leaves: u64,
     pub distortion: Distortion,
     /// The events that wait to be overtaken, each with its session.
-    held: Vec<(String, Body)>,
+    delayed: Vec<(String, Body)>,
 }
 
 /// A session, and the means to wake the writer of its connection.
@@ -187,11 +187,11 @@ impl ShardState {
     /// Appends an event of `world` to every session whose intents include it.
     pub(super) fn spread(&mut self, event: &WorldEvent, world: &ShardWorld, total: ShardTotal) {
         let copies = self.distortion.copies(total, &event.data);
-        let is_held = self.distortion.swaps(total, &event.data);
+        let is_delayed = self.distortion.swaps(total, &event.data);
         let mut push = |session: &mut SimulatedSession, data: Arc<str>| {
             for body in std::iter::repeat_n(Body::Text { name: event.name, data }, copies) {
-                if is_held {
-                    self.held.push((session.id.clone(), body));
+                if is_delayed {
+                    self.delayed.push((session.id.clone(), body));
                 } else {
                     session.push(body);
                 }
@@ -218,14 +218,14 @@ impl ShardState {
             shared = Some((session.intents, data.clone()));
             push(session, data);
         }
-        if !is_held {
-            self.release_held();
+        if !is_delayed {
+            self.release_delayed();
         }
     }
 
     /// Appends the events that have waited to be overtaken.
-    pub(super) fn release_held(&mut self) {
-        for (id, body) in std::mem::take(&mut self.held) {
+    pub(super) fn release_delayed(&mut self) {
+        for (id, body) in std::mem::take(&mut self.delayed) {
             if let Some(member) = self.member(&id) {
                 member.session.push(body);
                 member.wake.notify_one();

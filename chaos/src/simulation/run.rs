@@ -225,7 +225,7 @@ impl Run {
 
     /// The processes that have a claim, with all its guilds.
     pub(crate) fn serving(&self) -> Vec<&'static Process> {
-        let claims = self.states.newest.claims().held();
+        let claims = self.states.newest.claims().granted();
         let living = self.world.living();
         let has = |process: &Process, id| {
             [&process.got, &process.second_got]

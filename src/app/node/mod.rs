@@ -48,7 +48,7 @@ pub(crate) use admin::logs::{BotOutput, ProcessOutput};
 pub(crate) use admin::shipping::{COMMIT_IS_MISSING, SHIP_NAMESPACE};
 pub(crate) use apolo_ports::api::DeployOptions;
 pub(crate) use apolo_ports::listener::free_port;
-pub(crate) use apolo_ports::proxy::{BotStart, ClaimBar, HeldEvents, StartId};
+pub(crate) use apolo_ports::proxy::{BotStart, ClaimBar, StartId, StoppedEvents};
 pub use apolo_shards::identify::limiter::identify_time;
 pub(crate) use copies::CopyHost;
 pub(crate) use deploy_crashes::RepeatedCrashes;

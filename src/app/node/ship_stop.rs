@@ -33,7 +33,7 @@ pub(crate) struct ShipStop {
 impl ShipStop {
     /// Notes that a ship makes this stop, which then lasts only until the file is closed. This blocks.
     #[cfg(feature = "cli")]
-    pub(crate) fn hold(&self, data_dir: &Path) -> io::Result<File> {
+    pub(crate) fn lock(&self, data_dir: &Path) -> io::Result<File> {
         use io::Write as _;
 
         let mut file = File::create(data_dir.join(SHIP_STOP))?;
@@ -109,9 +109,9 @@ mod tests {
         let stop = |node: &str, switches| ShipStop { node: node.to_owned(), switches };
         assert!(!stop("a", 1).is_abandoned(folder.path()));
 
-        let held = stop("a", 1).hold(folder.path()).unwrap();
+        let locked = stop("a", 1).lock(folder.path()).unwrap();
         assert!(!stop("a", 1).is_abandoned(folder.path()));
-        held.unlock().unwrap();
+        locked.unlock().unwrap();
 
         let stops = [stop("a", 1), stop("a", 3), stop("b", 1)];
         assert_eq!(stops.map(|stop| stop.is_abandoned(folder.path())), [true, false, false]);

@@ -70,10 +70,10 @@ impl CopyRunner {
         stop: &CancellationToken,
     ) -> Result<(), SupervisorError> {
         let last_call = &supervisor.last_call.clone();
-        let (runner, holding) = (Self::new(supervisor, &node), last_call.hold());
+        let (runner, open_ports) = (Self::new(supervisor, &node), last_call.keep_ports_open());
         // The runner holds the store open, so it must be dropped before the node ends.
         let bot = async move {
-            let _ended = (last_call.wanted.drop_guard_ref(), holding);
+            let _ended = (last_call.wanted.drop_guard_ref(), open_ports);
             let describe = runner.host.describe(runner.supervisor.findings.subscribe());
             let is_host = matches!(placement, CopyPlacement::Cluster(_)) || runner.host.is_alone();
             let running = async {

@@ -15,7 +15,7 @@ use super::{
     shell_status,
     tree::ProcessTree,
 };
-use crate::app::node::{ClaimBar, HeldEvents};
+use crate::app::node::{ClaimBar, StoppedEvents};
 use apolo_base::log::warn;
 
 /// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
@@ -104,13 +104,13 @@ impl StartedProcess {
 
     /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as
     /// handled already. It gets no more.
-    pub(super) async fn finish_lent_events(&mut self) -> Option<HeldEvents> {
-        let held = self.claims.hold_lent_events();
+    pub(super) async fn finish_lent_events(&mut self) -> Option<StoppedEvents> {
+        let stopped = self.claims.stop_lent_events();
         self.bar = self.claims.bar();
-        if held.is_some() {
+        if stopped.is_some() {
             sleep(FINISHES_FOR).await;
         }
-        held
+        stopped
     }
 
     /// Ends a process that has no events to finish, or can't finish them.

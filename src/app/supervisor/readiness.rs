@@ -5,7 +5,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep_until};
 
 use super::life::{LOOK_EVERY, ProcessObservation};
-use crate::app::node::{BotStart, ClaimBar, HeldEvents, OwnBotLink};
+use crate::app::node::{BotStart, ClaimBar, OwnBotLink, StoppedEvents};
 use apolo_base::model::{BotShard, NodeId, SessionId};
 use apolo_consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
 
@@ -54,7 +54,7 @@ impl ProcessClaims {
     pub(super) fn is_ready(&self) -> bool {
         let claims = self.all();
         let is_loaded = |it: &&Arc<Claim>| it.status == ClaimStatus::Connected && it.is_resumable;
-        Some(self.held(&claims).filter(is_loaded).count()) == self.needed(&claims)
+        Some(self.own_granted(&claims).filter(is_loaded).count()) == self.needed(&claims)
     }
 
     /// How many bot shards it should have. `None` unless the bot uses the cluster's gateway.
@@ -64,13 +64,13 @@ impl ProcessClaims {
 
     /// How many of its claims have a connection.
     pub(super) fn connections(&self) -> usize {
-        self.held(&self.all()).filter(|it| it.status == ClaimStatus::Connected).count()
+        self.own_granted(&self.all()).filter(|it| it.status == ClaimStatus::Connected).count()
     }
 
     /// The sessions of those claims.
     pub(super) fn connected(&self) -> Vec<ShardSession> {
         let claims = self.all();
-        let connected = self.held(&claims).filter(|it| it.status == ClaimStatus::Connected);
+        let connected = self.own_granted(&claims).filter(|it| it.status == ClaimStatus::Connected);
         connected.map(|it| (it.process.bot_shard, it.process.session.clone())).collect()
     }
 
@@ -110,7 +110,7 @@ impl ProcessClaims {
     /// Whether another process is connected for one of its bot shards, or waits to get that back.
     pub(super) fn has_rival(&self) -> bool {
         let claims = self.all();
-        let connected = claims.held().filter(|it| it.status == ClaimStatus::Connected);
+        let connected = claims.granted().filter(|it| it.status == ClaimStatus::Connected);
         let displaced = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
         let displaced = displaced.map(|it| (it.node, &it.process));
         connected.map(|it| (it.node, &it.process)).chain(displaced).any(|(node, process)| {
@@ -123,7 +123,7 @@ impl ProcessClaims {
     pub(super) fn is_only_displaced(&self) -> bool {
         let claims = self.all();
         let mut waiters = claims.waiting().iter();
-        self.held(&claims).next().is_none()
+        self.own_granted(&claims).next().is_none()
             && waiters.any(|waiter| {
                 waiter.request == ClaimRequest::Fallback
                     && self.is_own(waiter.node, &waiter.process)
@@ -175,7 +175,7 @@ impl ProcessClaims {
     }
 
     pub(super) fn sessions(&self) -> Vec<SessionId> {
-        self.held(&self.all()).map(|it| it.process.session.clone()).collect()
+        self.own_granted(&self.all()).map(|it| it.process.session.clone()).collect()
     }
 
     /// Has the process pinged. The result says whether it has answered on all its connections.
@@ -218,17 +218,17 @@ impl ProcessClaims {
     }
 
     /// Gives the process no more events, and waits until it has handled those that it has.
-    pub(super) async fn hold_events(&self) -> Option<HeldEvents> {
+    pub(super) async fn stop_events(&self) -> Option<StoppedEvents> {
         let claims = self.all();
         // A lost claim is connected again as soon as this node counts as back.
         let may_get_events = |status| matches!(status, ClaimStatus::Connected | ClaimStatus::Lost);
-        let served = self.held(&claims).filter(|it| may_get_events(it.status));
+        let served = self.own_granted(&claims).filter(|it| may_get_events(it.status));
         let sessions = served.map(|it| it.process.session.clone()).collect();
-        Some(self.node.as_ref()?.ending.hold(sessions).await)
+        Some(self.node.as_ref()?.ending.stop_events(sessions).await)
     }
 
     /// Lends the process no more events. `None` if no other process has displaced it.
-    pub(super) fn hold_lent_events(&self) -> Option<HeldEvents> {
+    pub(super) fn stop_lent_events(&self) -> Option<StoppedEvents> {
         let claims = self.all();
         let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
         let displaced = own.filter(|it| it.request == ClaimRequest::Fallback);
@@ -237,15 +237,15 @@ impl ProcessClaims {
             return None;
         }
         let node = self.node.as_ref()?;
-        Some(node.ending.hold_at_once(sessions))
+        Some(node.ending.stop_events_at_once(sessions))
     }
 
     fn all(&self) -> Arc<Claims> {
         self.node.as_ref().map(OwnBotLink::claims).unwrap_or_default()
     }
 
-    fn held<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
-        claims.held().filter(|it| self.is_own(it.node, &it.process))
+    fn own_granted<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
+        claims.granted().filter(|it| self.is_own(it.node, &it.process))
     }
 
     fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {

@@ -15,7 +15,7 @@ use super::{
     readiness::ProcessClaims,
     task::Supervision,
 };
-use crate::app::node::HeldEvents;
+use crate::app::node::StoppedEvents;
 use apolo_base::config::DeployOrder;
 use apolo_base::log::info;
 
@@ -66,10 +66,10 @@ impl Supervision {
 pub(super) async fn finish_commands(
     process: &mut StartedProcess,
     delay: Duration,
-) -> Option<HeldEvents> {
+) -> Option<StoppedEvents> {
     let due = Instant::now() + delay;
     process.bar = process.claims.bar();
-    let held = process.claims.hold_events().await;
+    let stopped = process.claims.stop_events().await;
     let cannot_answer = |claims: &ProcessClaims| {
         let seen = claims.observation();
         let is_blocked = seen.unanswered_since.is_some_and(|ping| ping.elapsed() >= FINISHES_FOR);
@@ -81,7 +81,7 @@ pub(super) async fn finish_commands(
         }
         let _ = timeout_at(due, process.until(cannot_answer)).await;
     }
-    held
+    stopped
 }
 
 /// Waits for the rest of the delay, which has begun with the successor's trial.

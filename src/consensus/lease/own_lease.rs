@@ -111,11 +111,11 @@ impl OwnLease {
     pub fn revoke(&self) -> bool {
         let _change = self.change();
         let before = self.0.until.swap(Moment::NEVER.nanos(), SeqCst);
-        let held = before != Moment::NEVER.nanos();
-        if held {
+        let had_lease = before != Moment::NEVER.nanos();
+        if had_lease {
             self.0.bring_down();
         }
-        held
+        had_lease
     }
 
     /// Ends the lease for good: this process never runs a shard again.

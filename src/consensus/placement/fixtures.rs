@@ -102,8 +102,8 @@ impl World {
 
     /// Gives every shard that has an owner a session.
     pub(super) fn identify(&mut self) {
-        let held = self.state.shards().iter().filter_map(|(id, it)| Some((*id, it.epoch()?)));
-        for (shard, epoch) in held.collect::<Vec<_>>() {
+        let owned = self.state.shards().iter().filter_map(|(id, it)| Some((*id, it.epoch()?)));
+        for (shard, epoch) in owned.collect::<Vec<_>>() {
             let session = Session {
                 number: SessionNumber(1),
                 id: SessionId(format!("session-{shard}")),

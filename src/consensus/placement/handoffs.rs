@@ -91,7 +91,7 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
 /// Whether a process of the bot has a claim, but is not ready yet. A handoff would wait for it, and so would the shard's
 /// commands. In a deploy, the old process would get no events of a shard that has moved, also just after the new one's end.
 fn process_is_starting(state: &State) -> bool {
-    state.claims().held().any(|it| !it.is_resumable)
+    state.claims().granted().any(|it| !it.is_resumable)
 }
 
 /// Moves all shards of nodes that are being drained. If no other node accepts shards, they stay.
@@ -101,7 +101,8 @@ fn drains(state: &State, avoid: &BTreeSet<NodeId>, takers: &[NodeId]) -> Vec<Sha
     let emptied =
         |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.drain != Drain::No);
     let shards = state.shards().iter().filter(|(_, shard)| {
-        shard.handoff().is_none() && shard.assignment().is_some_and(|held| emptied(&held.node))
+        shard.handoff().is_none()
+            && shard.assignment().is_some_and(|assigned| emptied(&assigned.node))
     });
     let moves = shards.map_while(|(id, shard)| {
         Some(ShardMove { shard: *id, from: shard.epoch(), to: load.give()? })
@@ -119,8 +120,8 @@ fn stuck(state: &State, seen: &LeaderObservations) -> Vec<(ShardId, NodeId)> {
     let mut counts: BTreeMap<NodeId, [usize; 2]> = BTreeMap::new();
     let mut all = [0, 0];
     for shard in state.shards().values() {
-        if let Some(held) = shard.assignment() {
-            let of_node = counts.entry(held.node).or_default();
+        if let Some(assigned) = shard.assignment() {
+            let of_node = counts.entry(assigned.node).or_default();
             for counted in [of_node, &mut all] {
                 counted[0] += 1;
                 counted[1] += usize::from(is_ready(shard));

@@ -72,14 +72,14 @@ impl Load {
 
 /// The node that owns the shard once its handoff, if there is one, is done.
 pub(super) fn next_owner(shard: &Shard) -> Option<NodeId> {
-    shard.handoff().or_else(|| shard.assignment().map(|held| held.node))
+    shard.handoff().or_else(|| shard.assignment().map(|assigned| assigned.node))
 }
 
 /// How many shards each node owns.
 pub(super) fn owned(state: &State) -> BTreeMap<NodeId, usize> {
     let mut owned = BTreeMap::new();
-    for held in state.shards().values().filter_map(Shard::assignment) {
-        *owned.entry(held.node).or_insert(0) += 1;
+    for assigned in state.shards().values().filter_map(Shard::assignment) {
+        *owned.entry(assigned.node).or_insert(0) += 1;
     }
     owned
 }

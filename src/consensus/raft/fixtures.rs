@@ -160,10 +160,10 @@ impl Cluster {
 }
 
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
+    let wait = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
+    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
 }

@@ -55,7 +55,7 @@ const ENTRY_BYTES: usize = 1024;
 
 /// An entry, and its encoded length.
 #[derive(Debug)]
-struct HeldEntry {
+struct SizedEntry {
     entry: Entry,
     bytes: usize,
 }
@@ -63,7 +63,7 @@ struct HeldEntry {
 /// The entries that are not purged, and the vote. Snapshots and purges limit the size.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    entries: BTreeMap<u64, HeldEntry>,
+    entries: BTreeMap<u64, SizedEntry>,
     purged: Option<LogId>,
     committed: Option<LogId>,
     vote: Option<Vote>,
@@ -72,19 +72,19 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    fn push(&mut self, held: HeldEntry) {
-        let id = held.entry.log_id;
-        if let EntryPayload::Membership(_) = held.entry.payload {
+    fn push(&mut self, sized: SizedEntry) {
+        let id = sized.entry.log_id;
+        if let EntryPayload::Membership(_) = sized.entry.payload {
             self.membership = Some(id);
         }
-        self.entries.insert(id.index, held);
+        self.entries.insert(id.index, sized);
     }
 
     fn keep(&mut self, indexes: impl RangeBounds<u64>) {
         self.membership = None;
-        for (index, held) in std::mem::take(&mut self.entries) {
+        for (index, sized) in std::mem::take(&mut self.entries) {
             if indexes.contains(&index) {
-                self.push(held);
+                self.push(sized);
             }
         }
     }
@@ -95,7 +95,7 @@ impl Tail {
 
     /// The position of the last entry, even if it is purged.
     pub(super) fn last(&self) -> Option<LogPosition> {
-        let last = self.entries.last_key_value().map(|(_, held)| position(&held.entry.log_id));
+        let last = self.entries.last_key_value().map(|(_, sized)| position(&sized.entry.log_id));
         last.or_else(|| self.purged.as_ref().map(position))
     }
 
@@ -108,8 +108,8 @@ impl Tail {
     pub(super) fn purgeable(&self, covered: u64, kept: usize) -> Option<u64> {
         let mut bytes = 0;
         let mut behind = self.entries.range(..=covered).rev();
-        let (index, _) = behind.find(|(_, held)| {
-            bytes += held.bytes.max(ENTRY_BYTES);
+        let (index, _) = behind.find(|(_, sized)| {
+            bytes += sized.bytes.max(ENTRY_BYTES);
             bytes > kept
         })?;
         Some(*index)
@@ -133,7 +133,7 @@ impl RaftLog {
                 if snapshot.is_none_or(|at| index > at.index) {
                     behind += bytes.max(ENTRY_BYTES) as u64;
                 }
-                Ok((index, HeldEntry { entry: decode_entry(&record)?, bytes }))
+                Ok((index, SizedEntry { entry: decode_entry(&record)?, bytes }))
             })
             .collect::<Result<_, CodecError>>()?;
         let mut tail = Tail {
@@ -192,7 +192,7 @@ impl RaftLogReader<Types> for RaftLog {
     ) -> Result<Vec<Entry>, io::Error> {
         let bounds: (Bound<u64>, Bound<u64>) =
             (range.start_bound().cloned(), range.end_bound().cloned());
-        Ok(self.tail().entries.range(bounds).map(|(_, held)| held.entry.clone()).collect())
+        Ok(self.tail().entries.range(bounds).map(|(_, sized)| sized.entry.clone()).collect())
     }
 
     /// Returns as many entries as fit in one request to a peer, and at least one. Returns none if `start` is purged,
@@ -207,16 +207,16 @@ impl RaftLogReader<Types> for RaftLog {
             return Ok(Vec::new());
         }
         let mut bytes = 0;
-        let fits = |(_, held): &(&u64, &HeldEntry)| {
+        let fits = |(_, sized): &(&u64, &SizedEntry)| {
             let first = bytes == 0;
-            bytes += held.bytes;
+            bytes += sized.bytes;
             first || bytes <= READ_BYTES_MAX
         };
         Ok(tail
             .entries
             .range(start..end)
             .take_while(fits)
-            .map(|(_, held)| held.entry.clone())
+            .map(|(_, sized)| sized.entry.clone())
             .collect())
     }
 
@@ -230,7 +230,7 @@ impl RaftLogStorage<Types> for RaftLog {
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
         let tail = self.tail();
-        let last = tail.entries.last_key_value().map(|(_, held)| held.entry.log_id);
+        let last = tail.entries.last_key_value().map(|(_, sized)| sized.entry.log_id);
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: last.or(tail.purged) })
     }
 
@@ -269,7 +269,7 @@ impl RaftLogStorage<Types> for RaftLog {
             let mut tail = self.tail();
             for entry in entries {
                 let record = encode_entry(&entry);
-                tail.push(HeldEntry { entry, bytes: record.bytes.len() });
+                tail.push(SizedEntry { entry, bytes: record.bytes.len() });
                 records.push(record);
             }
         }

@@ -196,7 +196,7 @@ async fn bound_log(
 ) {
     let mut seen = appended.subscribe();
     let is_much =
-        |bytes: &u64| *bytes >= log_bytes(SNAPSHOT_BYTES).max(states.borrow().held_bytes());
+        |bytes: &u64| *bytes >= log_bytes(SNAPSHOT_BYTES).max(states.borrow().stored_bytes());
     loop {
         tokio::select! {
             _ = failure.wait_for(Option::is_some) => return,

@@ -62,9 +62,9 @@ pub fn write_state(state: &State, to: &mut dyn Write) -> io::Result<()> {
     let end = missing(version).expect("a format that is written can be read");
     let mut to = BufWriter::with_capacity(PIECE_BYTES, to);
     to.write_all(&[version])?;
-    let mut to = AllButTheEnd { to, end: end.len(), held: Vec::new() };
+    let mut to = AllButTheEnd { to, end: end.len(), buffered: Vec::new() };
     postcard::to_io(state, &mut to).map_err(io::Error::other)?;
-    debug_assert_eq!(to.held, end, "what version {version} does not have is not empty");
+    debug_assert_eq!(to.buffered, end, "what version {version} does not have is not empty");
     to.to.flush()
 }
 
@@ -72,15 +72,15 @@ pub fn write_state(state: &State, to: &mut dyn Write) -> io::Result<()> {
 struct AllButTheEnd<W> {
     to: W,
     end: usize,
-    held: Vec<u8>,
+    buffered: Vec<u8>,
 }
 
 impl<W: Write> Write for AllButTheEnd<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.held.extend_from_slice(bytes);
-        let sure = self.held.len().saturating_sub(self.end);
-        self.to.write_all(&self.held[..sure])?;
-        self.held.drain(..sure);
+        self.buffered.extend_from_slice(bytes);
+        let sure = self.buffered.len().saturating_sub(self.end);
+        self.to.write_all(&self.buffered[..sure])?;
+        self.buffered.drain(..sure);
         Ok(bytes.len())
     }
 

@@ -93,7 +93,7 @@ impl Log {
     }
 
     pub(super) fn owner(&self, shard: ShardId) -> Option<NodeId> {
-        self.state.shards()[&shard].assignment().map(|held| held.node)
+        self.state.shards()[&shard].assignment().map(|assigned| assigned.node)
     }
 
     pub(super) fn epoch(&self, shard: ShardId) -> Epoch {

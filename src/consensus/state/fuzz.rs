@@ -8,7 +8,7 @@ pub fn stored(bytes: &[u8]) {
     let state = decode_state(bytes).ok();
     assert!(state == take_state(bytes.to_vec()).ok());
     if let Some(state) = state {
-        let _ = (state.health(), state.held_bytes());
+        let _ = (state.health(), state.stored_bytes());
         assert!((Format::FIRST..=Format::MAX).contains(&state.format()));
         if state.format().0 >= bytes[0] {
             assert!(decode_state(&encode_state(&state)).is_ok());

@@ -285,8 +285,8 @@ impl State {
 
     /// An estimate of the encoded size of the bot's data, in bytes: keys, a restore in progress, and jobs.
     #[must_use]
-    pub fn held_bytes(&self) -> u64 {
-        self.kv.held_bytes() + self.jobs.bytes() + self.jobs.failed_bytes()
+    pub fn stored_bytes(&self) -> u64 {
+        self.kv.stored_bytes() + self.jobs.bytes() + self.jobs.failed_bytes()
     }
 
     /// The highest session number that a shard may have used. Its next session needs a higher one, because shard, session
@@ -310,7 +310,9 @@ impl State {
     pub fn owned_by(&self, node: NodeId) -> impl Iterator<Item = (ShardId, &Shard)> {
         self.shards
             .iter()
-            .filter(move |(_, shard)| shard.assignment().is_some_and(|held| held.node == node))
+            .filter(move |(_, shard)| {
+                shard.assignment().is_some_and(|assigned| assigned.node == node)
+            })
             .map(|(id, shard)| (*id, shard))
     }
 

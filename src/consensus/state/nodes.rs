@@ -122,9 +122,9 @@ impl State {
         // If the plan contains a shard twice, the first move counts.
         let mut given = BTreeMap::new();
         for step in moves {
-            let held = self.shard(step.shard);
-            let fits =
-                held.is_some_and(|held| held.is_owned_by(loss.node) && held.epoch() == step.from);
+            let record = self.shard(step.shard);
+            let fits = record
+                .is_some_and(|record| record.is_owned_by(loss.node) && record.epoch() == step.from);
             if fits && self.nodes.get(&step.to).is_some_and(NodeRecord::takes_orphans) {
                 given.entry(step.shard).or_insert(step.to);
             }

@@ -48,7 +48,7 @@ impl Shard {
     /// Whether `node` owns the shard.
     #[must_use]
     pub fn is_owned_by(&self, node: NodeId) -> bool {
-        self.assignment.is_some_and(|held| held.node == node)
+        self.assignment.is_some_and(|assigned| assigned.node == node)
     }
 
     /// The node that gets the shard when its owner releases it.
@@ -154,7 +154,7 @@ impl Shard {
     /// A side shard after the switch. Unless `may_repeat`, its owner marks no event as redelivered.
     pub(super) fn made_live(&self, epoch: Epoch, number: SessionNumber, may_repeat: bool) -> Self {
         Self {
-            assignment: self.assignment.map(|held| Assignment { epoch, ..held }),
+            assignment: self.assignment.map(|assigned| Assignment { epoch, ..assigned }),
             handoff: None,
             session: self.session.clone().map(|session| Session { number, ..session }),
             checkpoint: Checkpoint { session: number, ..self.checkpoint },
@@ -167,7 +167,7 @@ impl Shard {
 
     /// A live shard after the switch. It has delivered its events up to `last`.
     pub(super) fn set_aside(mut self, epoch: Epoch, last: Sequence) -> Self {
-        self.assignment = self.assignment.map(|held| Assignment { epoch, ..held });
+        self.assignment = self.assignment.map(|assigned| Assignment { epoch, ..assigned });
         self.checkpoint.sequence = self.checkpoint.sequence.max(last);
         self
     }

@@ -56,8 +56,8 @@ pub(super) fn check(
     if !identity.ready {
         scan.owner = Some(owner(identity));
     }
-    let held = snapshot.as_ref().and_then(|snapshot| snapshot.last);
-    Ok(startup_check::judge(identity, &mut scan, held)
+    let stored = snapshot.as_ref().and_then(|snapshot| snapshot.last);
+    Ok(startup_check::judge(identity, &mut scan, stored)
         .map(|verdict| (log, scan, snapshot, verdict)))
 }
 

@@ -108,7 +108,7 @@ pub enum Barrier {
     Synced,
     /// Like `Synced`, but waits until a test allows it.
     #[cfg(test)]
-    Held(&'static super::Hold),
+    Blockable(&'static super::BarrierBlocker),
 }
 
 /// The open database.
@@ -238,7 +238,7 @@ impl Database {
         match self.barrier {
             Barrier::Synced => {}
             #[cfg(test)]
-            Barrier::Held(hold) => hold.pass(),
+            Barrier::Blockable(blocker) => blocker.pass(),
         }
         Ok(())
     }

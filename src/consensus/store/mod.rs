@@ -71,7 +71,7 @@ pub use quarantine::{Quarantine, Tombstone, quarantines};
 pub use reserved_space::release as release_reserved_space;
 pub use reserved_space::space;
 #[cfg(test)]
-pub(crate) use tests::hold::Hold;
+pub(crate) use tests::blocker::BarrierBlocker;
 pub use write::{
     Backend, LogPosition, Record, Recovered, SnapshotWriter, StoreWrite, StoredSnapshot,
     StoredVote, WriteDone,

@@ -49,21 +49,21 @@ pub fn space(path: &Path) -> io::Result<DiskSpace> {
 
 fn space_by(directory: &Path, free: impl Fn() -> io::Result<u64>) -> io::Result<DiskSpace> {
     let found = directory.join(data_dir::RESERVED_SPACE).metadata();
-    let mut held = found.is_ok_and(|metadata| metadata.len() == BYTES);
+    let mut is_reserved = found.is_ok_and(|metadata| metadata.len() == BYTES);
     let mut free_bytes = free()?;
-    if !held && free_bytes >= BYTES + DiskSpace::FREE_BYTES_MIN {
-        held = load(directory)?;
+    if !is_reserved && free_bytes >= BYTES + DiskSpace::FREE_BYTES_MIN {
+        is_reserved = load(directory)?;
         free_bytes = free()?;
     }
-    Ok(DiskSpace { free_bytes, reserve_in_use: !held })
+    Ok(DiskSpace { free_bytes, reserve_in_use: !is_reserved })
 }
 
 /// Releases the reserved space. Returns `false` if there was none.
 pub fn release(directory: &Path) -> io::Result<bool> {
     let path = directory.join(data_dir::RESERVED_SPACE);
-    let held = path.exists();
+    let was_reserved = path.exists();
     sync::remove(&path)?;
-    Ok(held)
+    Ok(was_reserved)
 }
 
 fn fill(path: &Path) -> io::Result<()> {
@@ -100,6 +100,6 @@ mod tests {
             directory.path().join(data_dir::RESERVED_SPACE).metadata().unwrap().len(),
             BYTES
         );
-        assert!(!look(16).reserve_in_use, "it is held again");
+        assert!(!look(16).reserve_in_use, "it is reserved again");
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn judge(
     owner(identity, scan)?;
     vote(identity, scan)?;
     if let Some(purged) = scan.purged
-        && snapshot.is_none_or(|held| held.index < purged.position.index)
+        && snapshot.is_none_or(|stored| stored.index < purged.position.index)
     {
         return Err(Damage::SnapshotLost { purged: purged.position });
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use apolo_base::model::{Sequence, SessionId, ShardId};
 
-/// How many events a stalled disk or a missing standby may hold the checkpoint back: half of what a shard may deliver
+/// How many events a stalled disk or a missing standby may delay the checkpoint: half of what a shard may deliver
 /// beyond it. Up to here the wait delays nothing, and saves a survey if the shard moves. Half of Discord's buffer may be less.
 pub(super) const UNWRITTEN_MAX: u64 = 1_024;
 
@@ -98,8 +98,8 @@ impl GuildCopy {
         Self { open: Some(open), is_wanted: true }
     }
 
-    /// Holds the checkpoint back by no more than so many events, which Discord can repeat.
-    pub fn hold_at_most(&mut self, events: u64) {
+    /// Delays the checkpoint by no more than so many events, which Discord can repeat.
+    pub fn limit_checkpoint_delay(&mut self, events: u64) {
         if let Some(open) = &mut self.open {
             open.unwritten_max = UNWRITTEN_MAX.min(events);
         }

@@ -44,7 +44,7 @@ pub struct GuildCopyPosition {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     /// How far the copy reached.
-    pub held: GuildCopyPosition,
+    pub reach: GuildCopyPosition,
     /// The id of the bot's user.
     pub own: Option<u64>,
     /// All guilds in the copy.
@@ -132,7 +132,7 @@ pub(super) enum StandbyRequest {
 impl Guilds {
     /// How far the copy of a shard reaches. This may be a shard that runs here, one whose copy this node keeps as a
     /// standby, or one that has run here. Returns `None` if there is no complete copy.
-    pub async fn held(&self, shard: ShardId) -> Option<GuildCopyPosition> {
+    pub async fn reach(&self, shard: ShardId) -> Option<GuildCopyPosition> {
         self.lend(shard, StandbyRequest::Position).await?
     }
 
@@ -182,15 +182,15 @@ impl Guilds {
 }
 
 impl ShardCopy {
-    pub(super) fn held(&self) -> Option<GuildCopyPosition> {
+    pub(super) fn reach(&self) -> Option<GuildCopyPosition> {
         let is_whole = self.session.complete && !self.is_lacking();
         let session = SessionId(self.session.id.clone());
         is_whole.then_some(GuildCopyPosition { session, position: self.position() })
     }
 
     pub(super) fn snapshot(&self, have: Option<&GuildCopyPosition>) -> Option<Snapshot> {
-        let held = self.held()?;
-        let since = have.filter(|have| have.session == held.session);
+        let reach = self.reach()?;
+        let since = have.filter(|have| have.session == reach.session);
         // A copy that is sent loses the information when its guilds changed. This is needed for all changes that a bot
         // may still get, so these guilds are sent again.
         let since = since.map(|have| have.position.min(self.checkpoint()));
@@ -202,7 +202,7 @@ impl ShardCopy {
             newest == Sequence::default() || since.is_none_or(|since| newest > since)
         };
         let changed = all.filter(has_changed).collect();
-        Some(Snapshot { held, own: self.session.own, guilds, changed })
+        Some(Snapshot { reach, own: self.session.own, guilds, changed })
     }
 
     pub(super) fn records(&mut self, guild: GuildId) -> io::Result<Option<GuildRecords>> {
@@ -224,7 +224,7 @@ impl ShardCopy {
     /// Answers another node that does not follow the copy.
     pub(super) fn lend(&mut self, lend: StandbyRequest) -> io::Result<()> {
         match lend {
-            StandbyRequest::Position(answer) => drop(answer.send(self.held())),
+            StandbyRequest::Position(answer) => drop(answer.send(self.reach())),
             StandbyRequest::Snapshot { have, answer, .. } => {
                 drop(answer.send(self.snapshot(have.as_ref())))
             }
@@ -253,7 +253,7 @@ pub(super) struct Arrival {
 
 impl Arrival {
     /// Whether the checkpoint stays at the position. It never stays for so many events that they would have to wait.
-    pub(super) fn holds_checkpoint(&self, now: Instant, written: Sequence) -> bool {
+    pub(super) fn delays_checkpoint(&self, now: Instant, written: Sequence) -> bool {
         now < self.at + ARRIVAL_WAITS_MAX && written.0 < self.position.0 + self.events_max
     }
 }
@@ -392,9 +392,9 @@ mod tests {
     fn an_arrival_holds_the_checkpoint_only_for_a_short_time_and_few_events() {
         let arrival = Arrival { position: Sequence(5), at: Instant::now(), events_max: 50 };
 
-        assert!(arrival.holds_checkpoint(arrival.at, Sequence(54)));
-        assert!(!arrival.holds_checkpoint(arrival.at, Sequence(55)));
-        assert!(!arrival.holds_checkpoint(arrival.at + ARRIVAL_WAITS_MAX, Sequence(6)));
+        assert!(arrival.delays_checkpoint(arrival.at, Sequence(54)));
+        assert!(!arrival.delays_checkpoint(arrival.at, Sequence(55)));
+        assert!(!arrival.delays_checkpoint(arrival.at + ARRIVAL_WAITS_MAX, Sequence(6)));
     }
 
     #[test]

@@ -237,7 +237,7 @@ impl OpenCopy {
                 drop(answer.send(self.with_presences(id, guild)?));
             }
             GuildCopyWork::Ids { before, answer } => drop(answer.send(copy.ids(before))),
-            GuildCopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
+            GuildCopyWork::HasGuild(guild, answer) => drop(answer.send(copy.holds(guild))),
             GuildCopyWork::Pass(_) | GuildCopyWork::Commit(_) | GuildCopyWork::Fill(_) => {}
             GuildCopyWork::Open { .. }
             | GuildCopyWork::AwaitStandby { .. }
@@ -351,7 +351,7 @@ impl OpenCopy {
                 let snapshot = copy.snapshot(have.as_ref());
                 if let Some(snapshot) = &snapshot {
                     self.flushing.clear();
-                    self.follower = Some(Follower::new(feed, snapshot.held.position));
+                    self.follower = Some(Follower::new(feed, snapshot.reach.position));
                 }
                 let _ = answer.send(snapshot);
             }
@@ -377,7 +377,7 @@ impl OpenCopy {
         copy.mend()?;
         let flushed = copy.flush()?;
         let (now, committed) = (Instant::now(), copy.checkpoint());
-        self.arrival = self.arrival.filter(|it| it.holds_checkpoint(now, flushed));
+        self.arrival = self.arrival.filter(|it| it.delays_checkpoint(now, flushed));
         let mut sequence = self.arrival.map_or(flushed, |it| flushed.min(it.position));
         if let Some(follower) = &mut self.follower {
             if follower.send_position(now, flushed, committed) {

@@ -167,7 +167,7 @@ pub(super) enum GuildCopyWork {
         before: Sequence,
         answer: oneshot::Sender<Vec<GuildId>>,
     },
-    Holds(GuildId, oneshot::Sender<bool>),
+    HasGuild(GuildId, oneshot::Sender<bool>),
     Members(MemberWork),
     Close,
 }
@@ -268,7 +268,7 @@ impl GuildCopyWork {
                 | Self::Guild { .. }
                 | Self::Presences { .. }
                 | Self::Ids { .. }
-                | Self::Holds(..)
+                | Self::HasGuild(..)
                 | Self::Members(_)
                 | Self::LendLists(..)
                 | Self::Lend(

@@ -100,7 +100,7 @@ impl GuildReader {
 
     /// Whether the bot is in this guild now, and the copy has it.
     pub(super) async fn holds(&self, id: GuildId) -> bool {
-        self.ask(|answer| GuildCopyWork::Holds(id, answer)).await.unwrap_or_default()
+        self.ask(|answer| GuildCopyWork::HasGuild(id, answer)).await.unwrap_or_default()
     }
 
     /// Whether guilds may be missing or outdated that Discord does not send again in the shard's session. They then

@@ -58,7 +58,7 @@ pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
         .chain(flapping(view))
         .chain(suspended_copies(view))
         .chain(without_guilds(view).map(note))
-        .chain(held_back(view))
+        .chain(format_not_raised(view))
         .collect()
 }
 
@@ -131,7 +131,7 @@ pub(super) fn roughly(span: Duration) -> String {
 }
 
 /// Some members prevent the cluster from writing the newest data format.
-fn held_back(view: &StatusView) -> Option<Trouble> {
+fn format_not_raised(view: &StatusView) -> Option<Trouble> {
     let allows = |node: &NodeRow| node.said.as_ref().and_then(|said| said.format_max);
     let newest =
         view.nodes.iter().filter_map(allows).max().filter(|newest| *newest > view.format)?;
@@ -261,17 +261,17 @@ mod tests {
         };
         let mut view = StatusView { format: Format(5), ..view(1) };
         view.nodes = vec![node("apolo-0", false, Some(said(Some(Format(6)))))];
-        assert_eq!(held_back(&view), None, "it is about to be raised");
+        assert_eq!(format_not_raised(&view), None, "it is about to be raised");
 
         view.nodes.push(node("apolo-1", false, Some(said(Some(Format(5))))));
-        let text = held_back(&view).unwrap().text;
+        let text = format_not_raised(&view).unwrap().text;
         assert_eq!(
             text,
             "the cluster writes data format 5 instead of 6: update apolo on apolo-1, and unset APOLO_FORMAT_MAX there"
         );
 
         view.nodes.push(node("apolo-2", true, None));
-        let text = held_back(&view).unwrap().text;
+        let text = format_not_raised(&view).unwrap().text;
         assert!(text.contains("apolo on apolo-1, and"), "{text}");
         assert!(
             text.ends_with(
@@ -280,6 +280,6 @@ mod tests {
             "{text}"
         );
         view.format = Format(6);
-        assert_eq!(held_back(&view), None);
+        assert_eq!(format_not_raised(&view), None);
     }
 }

@@ -33,7 +33,7 @@ const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Identifies a period in which one consumer gets all events of a shard.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Holding {
+pub(super) struct DeliveryPeriod {
     pub(super) shard: ShardId,
     pub(super) epoch: Epoch,
     /// Changes each time the shard is given to another consumer of the group.
@@ -51,15 +51,15 @@ pub(super) struct SentGuilds {
 /// The guilds of one shard that were sent.
 #[derive(Debug)]
 struct SentShard {
-    holding: Holding,
+    period: DeliveryPeriod,
     guilds: HashSet<GuildId>,
     /// Whether the guild copy was outdated. All guilds are sent again when it no longer is.
     is_outdated: bool,
 }
 
 impl SentShard {
-    fn counts(&self, holding: Holding, copy: &GuildReader) -> bool {
-        self.holding == holding && (!self.is_outdated || copy.is_outdated())
+    fn counts(&self, period: DeliveryPeriod, copy: &GuildReader) -> bool {
+        self.period == period && (!self.is_outdated || copy.is_outdated())
     }
 }
 
@@ -75,7 +75,7 @@ enum GuildNews {
 /// A guild on its way to a consumer.
 #[derive(Debug)]
 pub(super) struct Introduction {
-    holding: Holding,
+    period: DeliveryPeriod,
     guild: GuildId,
     guilds: GuildReader,
     is_outdated: bool,
@@ -106,17 +106,17 @@ impl SentGuilds {
         self.wanted.load(Relaxed)
     }
 
-    fn knows(&self, holding: Holding, guild: GuildId, copy: &GuildReader) -> bool {
+    fn knows(&self, period: DeliveryPeriod, guild: GuildId, copy: &GuildReader) -> bool {
         let shards = self.shards();
-        let known = shards.get(&holding.shard).filter(|sent| sent.counts(holding, copy));
+        let known = shards.get(&period.shard).filter(|sent| sent.counts(period, copy));
         known.is_some_and(|sent| sent.guilds.contains(&guild))
     }
 
     /// Records that a guild is about to be sent. Returns what is new about it.
-    fn learn(&self, holding: Holding, guild: GuildId, copy: &GuildReader) -> GuildNews {
+    fn learn(&self, period: DeliveryPeriod, guild: GuildId, copy: &GuildReader) -> GuildNews {
         let mut shards = self.shards();
-        match shards.get_mut(&holding.shard) {
-            Some(sent) if sent.counts(holding, copy) => {
+        match shards.get_mut(&period.shard) {
+            Some(sent) if sent.counts(period, copy) => {
                 if sent.guilds.insert(guild) {
                     GuildNews::Guild
                 } else {
@@ -125,7 +125,7 @@ impl SentGuilds {
             }
             _ => {
                 let guilds = HashSet::from([guild]);
-                shards.insert(holding.shard, SentShard { holding, guilds, is_outdated: false });
+                shards.insert(period.shard, SentShard { period, guilds, is_outdated: false });
                 GuildNews::Shard
             }
         }
@@ -138,18 +138,18 @@ impl SentGuilds {
     /// Decides whether a guild from the outbox is still sent. `None` if the consumer has it by now. Before the first
     /// guild of a shard, the returned list of the shard's guilds must be sent.
     pub(super) async fn accept(&self, introduction: &Introduction) -> Option<Option<String>> {
-        let Introduction { holding, guild, guilds, is_outdated, .. } = introduction;
+        let Introduction { period, guild, guilds, is_outdated, .. } = introduction;
         if !self.is_wanted() {
             return None;
         }
-        let news = self.learn(*holding, *guild, guilds);
+        let news = self.learn(*period, *guild, guilds);
         if *is_outdated {
-            self.outdate(holding.shard);
+            self.outdate(period.shard);
         }
         match news {
             GuildNews::None => None,
             GuildNews::Guild => Some(None),
-            GuildNews::Shard => Some(list(holding.shard, guilds).await),
+            GuildNews::Shard => Some(list(period.shard, guilds).await),
         }
     }
 
@@ -161,8 +161,8 @@ impl SentGuilds {
         if !self.is_wanted() {
             return Vec::new();
         }
-        let holding = Holding { shard: *shard, epoch: *epoch, turn: handed.turn };
-        let news = self.learn(holding, guild, guilds);
+        let period = DeliveryPeriod { shard: *shard, epoch: *epoch, turn: handed.turn };
+        let news = self.learn(period, guild, guilds);
         let mut frames = Vec::new();
         if news == GuildNews::Shard {
             frames.extend(list(*shard, guilds).await);
@@ -210,9 +210,9 @@ impl Consumers {
         let (shard, epoch) = (context.shard(), context.epoch());
         let holders = self.pool().holders(shard, context.cancelled());
         for (id, turn) in holders {
-            let holding = Holding { shard, epoch, turn };
+            let period = DeliveryPeriod { shard, epoch, turn };
             // A consumer that disconnects or never reads must not keep the shard from stopping.
-            let sent = self.send_guild_to(id, holding, guild, context.guilds(), before);
+            let sent = self.send_guild_to(id, period, guild, context.guilds(), before);
             if context.stopping().run_until_cancelled(sent).await.is_none() {
                 return;
             }
@@ -222,20 +222,20 @@ impl Consumers {
     async fn send_guild_to(
         &self,
         id: ConsumerId,
-        holding: Holding,
+        period: DeliveryPeriod,
         guild: GuildId,
         guilds: &GuildReader,
         before: Sequence,
     ) {
         let Some(line) = self.line(id) else { return };
-        if !line.known.is_wanted() || line.known.knows(holding, guild, guilds) {
+        if !line.known.is_wanted() || line.known.knows(period, guild, guilds) {
             return;
         }
         let Ok(place) = Arc::clone(&line.known.places).acquire_owned().await else { return };
         let Some(data) = read(guilds, guild, before).await else { return };
-        let text = outgoing::guild(holding.shard, &data);
+        let text = outgoing::guild(period.shard, &data);
         let (guilds, is_outdated) = (guilds.clone(), guilds.is_outdated());
-        let introduction = Some(Introduction { holding, guild, guilds, is_outdated, place });
+        let introduction = Some(Introduction { period, guild, guilds, is_outdated, place });
         let _ = line.outbox.send(OutgoingFrame { introduction, ..OutgoingFrame::from(text) }).await;
     }
 }

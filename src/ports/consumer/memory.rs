@@ -27,28 +27,28 @@ impl MemoryBudget {
     /// Reserves memory for a consumer. Afterwards, at least as much must be free as this consumer uses. So a consumer
     /// that does not read its answers can't keep the others from sending requests.
     pub(super) fn take(&self, id: ConsumerId, bytes: usize) -> Option<ReservedMemory> {
-        let mut held = self.held();
-        let free = BYTES_MAX.checked_sub(held.values().sum::<usize>() + bytes)?;
-        let own = held.get(&id).copied().unwrap_or(0) + bytes;
+        let mut reserved = self.reserved();
+        let free = BYTES_MAX.checked_sub(reserved.values().sum::<usize>() + bytes)?;
+        let own = reserved.get(&id).copied().unwrap_or(0) + bytes;
         if own > free {
             return None;
         }
-        held.insert(id, own);
+        reserved.insert(id, own);
         Some(ReservedMemory { memory_budget: self.clone(), id, bytes })
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeMap<ConsumerId, usize>> {
+    fn reserved(&self) -> MutexGuard<'_, BTreeMap<ConsumerId, usize>> {
         self.0.lock().unpoisoned()
     }
 }
 
 impl Drop for ReservedMemory {
     fn drop(&mut self) {
-        let mut held = self.memory_budget.held();
-        if let Some(own) = held.get_mut(&self.id) {
+        let mut reserved = self.memory_budget.reserved();
+        if let Some(own) = reserved.get_mut(&self.id) {
             *own -= self.bytes;
             if *own == 0 {
-                held.remove(&self.id);
+                reserved.remove(&self.id);
             }
         }
     }
@@ -73,7 +73,7 @@ mod tests {
         assert!(memory_budget.take(ConsumerId(9), BYTES_MAX / 16).is_some());
         assert!(memory_budget.take(ConsumerId(0), PIECE).is_none());
         drop(taken);
-        assert!(memory_budget.held().is_empty());
+        assert!(memory_budget.reserved().is_empty());
         assert!(memory_budget.take(ConsumerId(0), BYTES_MAX / 2).is_some());
         assert!(memory_budget.take(ConsumerId(0), usize::MAX / 2).is_none());
     }

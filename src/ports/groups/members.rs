@@ -21,7 +21,7 @@ pub(crate) struct GroupMembers {
     pub(crate) wanted: WantedEvents,
     pub(crate) consumers: BTreeSet<ConsumerId>,
     /// The consumer that gets each shard's events.
-    pub(crate) shards: BTreeMap<ShardId, HeldShard>,
+    pub(crate) shards: BTreeMap<ShardId, RoutedShard>,
     /// Counts how often a shard was given to a consumer.
     turns: u64,
     /// Events that wait for a consumer to connect, by number.
@@ -32,7 +32,7 @@ pub(crate) struct GroupMembers {
 
 /// A shard whose events go to one consumer.
 #[derive(Debug)]
-pub(crate) struct HeldShard {
+pub(crate) struct RoutedShard {
     pub(crate) holder: ConsumerId,
     /// Changes each time the shard is given to a consumer.
     pub(crate) turn: u64,
@@ -76,15 +76,15 @@ impl GroupMembers {
         shard: ShardId,
         over: &CancellationToken,
     ) -> Option<(ConsumerId, u64)> {
-        if let Some(held) = self.shards.get_mut(&shard) {
-            held.over = over.clone();
-            return Some((held.holder, held.turn));
+        if let Some(routed) = self.shards.get_mut(&shard) {
+            routed.over = over.clone();
+            return Some((routed.holder, routed.turn));
         }
         self.forget_the_gone();
         let holder = self.loads().into_iter().min_by_key(|(id, load)| (*load, *id))?.0;
         self.turns += 1;
         let turn = self.turns;
-        self.shards.insert(shard, HeldShard { holder, turn, over: over.clone() });
+        self.shards.insert(shard, RoutedShard { holder, turn, over: over.clone() });
         Some((holder, turn))
     }
 
@@ -98,11 +98,11 @@ impl GroupMembers {
             if high - loads.get(&newcomer).unwrap_or(high) <= 1 {
                 break;
             }
-            let held = self.shards.iter_mut().find(|(_, held)| held.holder == *most);
-            let (shard, held) = held.expect("it holds the most");
+            let routed = self.shards.iter_mut().find(|(_, routed)| routed.holder == *most);
+            let (shard, routed) = routed.expect("it holds the most");
             self.turns += 1;
-            held.holder = newcomer;
-            held.turn = self.turns;
+            routed.holder = newcomer;
+            routed.turn = self.turns;
             moved.shards.push(*shard);
             moved.from.entry(*most).or_default().push(*shard);
         }
@@ -110,13 +110,13 @@ impl GroupMembers {
     }
 
     fn forget_the_gone(&mut self) {
-        self.shards.retain(|_, held| !held.over.is_cancelled());
+        self.shards.retain(|_, routed| !routed.over.is_cancelled());
     }
 
     fn loads(&self) -> BTreeMap<ConsumerId, usize> {
         let mut loads: BTreeMap<_, _> = self.consumers.iter().map(|id| (*id, 0)).collect();
-        for held in self.shards.values() {
-            *loads.entry(held.holder).or_default() += 1;
+        for routed in self.shards.values() {
+            *loads.entry(routed.holder).or_default() += 1;
         }
         loads
     }

@@ -223,13 +223,13 @@ fn a_shard_that_stops_leaves_unsent_events_to_its_next_owner() {
 
     let bot = join(&mut pool, 1, "bot");
     assert!(pool.withdraw(waits.number()).is_empty());
-    let mut held = give(&mut pool, 0);
-    assert_eq!(taken(&mut pool, bot), [(held.number(), false)]);
-    held.offer.deliverable.stopping.cancel();
-    pool.stop(&held.offer);
-    assert_eq!(held.settled(), None, "its consumer may still finish it");
+    let mut given = give(&mut pool, 0);
+    assert_eq!(taken(&mut pool, bot), [(given.number(), false)]);
+    given.offer.deliverable.stopping.cancel();
+    pool.stop(&given.offer);
+    assert_eq!(given.settled(), None, "its consumer may still finish it");
     pool.leave(bot, now());
-    assert_eq!(held.settled(), Some(OfferOutcome::Unhandled));
+    assert_eq!(given.settled(), Some(OfferOutcome::Unhandled));
 }
 
 #[test]
@@ -482,7 +482,7 @@ proptest! {
         let mut pool = pool(&["bot"]);
         let mut events: BTreeMap<u64, Given> = BTreeMap::new();
         let mut groups: BTreeMap<u64, bool> = BTreeMap::new();
-        let mut holds: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+        let mut unfinished: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
         let mut acknowledged = BTreeSet::new();
         for step in steps {
             match step {
@@ -493,26 +493,26 @@ proptest! {
                 Step::Join(id, first) => {
                     join(&mut pool, id, if first { "bot" } else { "audit" });
                     if groups.insert(id, first) != Some(first) {
-                        holds.remove(&id);
+                        unfinished.remove(&id);
                     }
                 }
                 Step::Leave(id) => {
                     pool.leave(ConsumerId(id), now());
                     groups.remove(&id);
-                    holds.remove(&id);
+                    unfinished.remove(&id);
                 }
                 Step::Take(id) => {
                     if let Some(handed) = pool.take(ConsumerId(id), now()) {
                         let number = handed.offer.number;
-                        let mates = holds.iter().filter(|(other, _)| groups.get(other) == groups.get(&id));
+                        let mates = unfinished.iter().filter(|(other, _)| groups.get(other) == groups.get(&id));
                         for (_, theirs) in mates {
                             prop_assert!(!theirs.contains(&number), "two have {number}");
                         }
-                        holds.entry(id).or_default().insert(number);
+                        unfinished.entry(id).or_default().insert(number);
                     }
                 }
                 Step::Acknowledge(id, number) => {
-                    let had = holds.get_mut(&id).is_some_and(|held| held.remove(&number));
+                    let had = unfinished.get_mut(&id).is_some_and(|numbers| numbers.remove(&number));
                     prop_assert_eq!(pool.acknowledge(ConsumerId(id), number, None, now()).is_some(), had);
                     if had && groups.get(&id) == Some(&true) {
                         acknowledged.insert(number);
@@ -520,10 +520,10 @@ proptest! {
                 }
                 Step::Withdraw(number) => {
                     let expected: BTreeSet<u64> =
-                        holds.iter().filter(|(_, held)| held.contains(&number)).map(|(id, _)| *id).collect();
+                        unfinished.iter().filter(|(_, numbers)| numbers.contains(&number)).map(|(id, _)| *id).collect();
                     let named: BTreeSet<u64> = pool.withdraw(number).iter().map(|id| id.0).collect();
                     prop_assert_eq!(named, expected);
-                    holds.values_mut().for_each(|held| held.retain(|one| *one != number));
+                    unfinished.values_mut().for_each(|numbers| numbers.retain(|one| *one != number));
                     events.remove(&number);
                 }
                 Step::Stop(number) => {

@@ -309,15 +309,15 @@ impl<'a> GatewayConnection<'a> {
         let sequence = resume.seq.unwrap_or_default();
         if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
             let (session, claims) = (SessionId(session), self.gateway.relay.claims());
-            let own = claims.held().find(|it| it.process.session == session);
+            let own = claims.granted().find(|it| it.process.session == session);
             self.wanted = own.map(|it| it.process.bot_shard);
             self.meanwhile(ticket.resume(session, sequence)).await?;
         }
         let claims = self.gateway.relay.claims();
         let waiter = claims.waiter(ticket.ticket);
-        let held = || claims.with_ticket(ticket.ticket).map(|it| &it.process);
+        let granted = || claims.with_ticket(ticket.ticket).map(|it| &it.process);
         self.client = None;
-        if let Some(process) = waiter.map(|it| &it.process).or_else(held) {
+        if let Some(process) = waiter.map(|it| &it.process).or_else(granted) {
             self.add_client(process);
         }
         if let Some(client) = &mut self.client {
@@ -378,7 +378,7 @@ impl<'a> GatewayConnection<'a> {
             }
         };
         let claim = self.meanwhile(granted).await?;
-        // A supervisor that has just barred the process did not see this claim, so it does not hold back its events.
+        // A supervisor that has just barred the process did not see this claim, so it does not stop its events.
         self.check_bar()?;
         // A displaced process keeps its connection while it ends, but must not take over again after its signal.
         if let Ok(Turn::Claim(claim)) = &claim

@@ -67,5 +67,5 @@ pub use rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_de
 pub use server::Server;
 #[cfg(feature = "simulation")]
 pub use server::SimulatedPort;
-pub use session::ending::{EndingSessions, HeldEvents};
+pub use session::ending::{EndingSessions, StoppedEvents};
 pub use supervised::{BotStart, ClaimBar, StartId, SupervisedConnections, WithheldCommands};

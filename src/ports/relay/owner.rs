@@ -118,14 +118,14 @@ impl Owner {
         let (mut is_whole, mut listed) = (true, None);
         if let Some(ready) = ready {
             listed = reader.revision();
-            let held = reader.ids_before(opening.taken.sequence.next()).await;
+            let stored = reader.ids_before(opening.taken.sequence.next()).await;
             // A guild copy that has been closed meanwhile has no guilds, which must not look like a list.
             reader.ready_or_empty().await?;
             is_whole = listed.is_some() && listed == reader.revision();
             if !is_whole && subscribe.needs == Needs::Guilds {
                 subscription.note_incomplete_guilds();
             }
-            let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
+            let guilds = opening.list(stored, self.unavailable(shard, is_whole).into_iter());
             if opening.has_lent {
                 replies.send(ToEntry::Lent);
             }

@@ -18,7 +18,7 @@ const RETURNS_ALONE_WITHIN: Duration = Duration::from_mins(3);
 const PAUSED_FOR: Duration = Duration::from_mins(5);
 
 /// How long a free bot shard is kept from a spare that waits for a lower one too.
-const HELD_BACK_FOR: Duration = Duration::from_secs(10);
+const SPARE_DELAYED_FOR: Duration = Duration::from_secs(10);
 
 /// Since when this leader has seen each thing that ends with time. A new leader starts these times again.
 #[derive(Debug, Default)]
@@ -27,29 +27,29 @@ pub(super) struct ClaimTimers(BTreeMap<Timer, Instant>);
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Timer {
     Unconnected(Ticket),
-    HeldBack(Ticket),
+    DelayedSpare(Ticket),
     Pause(TakeoverPause),
 }
 
 impl ClaimTimers {
     /// The commands that are due.
     pub(super) fn due(&mut self, claims: &Claims, now: Instant) -> Vec<ClaimCommand> {
-        let unconnected = claims.held().filter(|claim| !claim.is_at_its_node()).map(|claim| {
+        let unconnected = claims.granted().filter(|claim| !claim.is_at_its_node()).map(|claim| {
             let is_wanted = matches!(claims.demand(claim), Some(Demand::Spares { .. }));
             (
                 Timer::Unconnected(claim.ticket),
                 if is_wanted { RETURNS_WITHIN } else { RETURNS_ALONE_WITHIN },
             )
         });
-        let held_back = claims.waiting().iter().filter(|waiter| {
+        let delayed = claims.waiting().iter().filter(|waiter| {
             matches!(claims.request_of(waiter), ClaimRequest::Spare | ClaimRequest::Fallback)
                 && claims.rivals(waiter.process.bot_shard).next().is_none()
         });
-        let held_back = held_back.map(|waiter| (Timer::HeldBack(waiter.ticket), HELD_BACK_FOR));
+        let delayed = delayed.map(|waiter| (Timer::DelayedSpare(waiter.ticket), SPARE_DELAYED_FOR));
         let pauses = claims.pauses().map(|pause| (Timer::Pause(pause), PAUSED_FOR));
         let before = std::mem::take(&mut self.0);
         let mut due = Vec::new();
-        for (timer, lasts) in unconnected.chain(held_back).chain(pauses) {
+        for (timer, lasts) in unconnected.chain(delayed).chain(pauses) {
             let since = before.get(&timer).copied().unwrap_or(now);
             if now < since + lasts {
                 self.0.insert(timer, since);
@@ -57,7 +57,7 @@ impl ClaimTimers {
             }
             due.push(match timer {
                 Timer::Unconnected(ticket) => ClaimCommand::End(ticket),
-                Timer::HeldBack(ticket) => ClaimCommand::Admit(ticket),
+                Timer::DelayedSpare(ticket) => ClaimCommand::Admit(ticket),
                 Timer::Pause(pause) => ClaimCommand::Unpause(pause),
             });
         }

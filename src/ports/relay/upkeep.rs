@@ -91,7 +91,7 @@ impl Relay {
             if !is_due && !has_changed {
                 continue;
             }
-            let are_connected = claims.held().all(|it| it.status == ClaimStatus::Connected);
+            let are_connected = claims.granted().all(|it| it.status == ClaimStatus::Connected);
             is_calm.store(!has_changed && are_connected && backlogs.are_calm(), Relaxed);
             due = self.next_check(is_calm);
             match (claims.total().is_some(), backlogs.is_serving()) {
@@ -158,9 +158,11 @@ impl Relay {
         loop {
             sleep_until(self.next_check(is_calm)).await;
             let claims = self.claims();
-            let held =
-                claims.held().filter(|claim| claim.is_at_its_node()).map(|it| (it.node, it.ticket));
-            let all = held.chain(claims.waiting().iter().map(|it| (it.node, it.ticket)));
+            let granted = claims
+                .granted()
+                .filter(|claim| claim.is_at_its_node())
+                .map(|it| (it.node, it.ticket));
+            let all = granted.chain(claims.waiting().iter().map(|it| (it.node, it.ticket)));
             let own = all.filter(|(node, _)| *node == self.0.me).map(|(_, ticket)| ticket);
             let abandoned: Vec<_> = own.filter(|ticket| !self.tickets().contains(ticket)).collect();
             // A connection may have released its claim and ended since the claims were read.

@@ -107,7 +107,7 @@ impl RestCall {
         unit: Option<WaitUnit>,
     ) {
         let unit = unit.or_else(|| self.learn_unit(status, headers, body));
-        // If this is wrong, requests are held too briefly, and Discord says so again.
+        // If this is wrong, requests wait too briefly, and Discord says so again.
         let unit = unit.unwrap_or(WaitUnit::Milliseconds);
         let (mut outcome, now) = (Outcome::of(status, headers, body, unit), Instant::now());
         self.limiter.stats().answered(&self.route.label, status, outcome.is_invalid(), now);

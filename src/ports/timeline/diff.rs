@@ -114,7 +114,7 @@ pub(super) struct MovedShard {
 }
 
 fn owner(shard: &Shard) -> Option<NodeId> {
-    shard.assignment().map(|held| held.node)
+    shard.assignment().map(|assigned| assigned.node)
 }
 
 /// The shards whose owner has changed, in order.

@@ -66,7 +66,7 @@ pub(super) struct Local {
 
 /// A message's data. It takes up room until the last handler has dropped it.
 #[derive(Clone)]
-pub(super) struct HeldData {
+pub(super) struct ReservedData {
     data: Bytes,
     _room: Arc<OwnedSemaphorePermit>,
 }
@@ -75,7 +75,7 @@ pub(super) struct HeldData {
 pub(super) struct Job {
     pub(super) call: Call,
     pub(super) address: Address,
-    pub(super) data: HeldData,
+    pub(super) data: ReservedData,
     pub(super) deadline: Instant,
 }
 
@@ -167,10 +167,10 @@ impl Local {
     }
 
     /// Reserves room for a message's data. Returns `None` if there is too much data already.
-    pub(super) fn hold(&self, data: Bytes) -> Option<HeldData> {
+    pub(super) fn reserve(&self, data: Bytes) -> Option<ReservedData> {
         let bytes = u32::try_from(data.len()).ok()?;
         let room = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).ok()?;
-        Some(HeldData { data, _room: Arc::new(room) })
+        Some(ReservedData { data, _room: Arc::new(room) })
     }
 
     /// Runs a message's handler, unless it is running or has run already, and waits for the answer. If the message has

@@ -99,9 +99,13 @@ pub(super) fn locate(
         }
         Receiver::Shard(shard) => {
             let known = state.shards().get(&shard).ok_or(IpcError::UnknownShard(shard))?;
-            Ok(known.assignment().and_then(|held| {
-                let boot = state.nodes().get(&held.node)?.boot;
-                Some(Location { node: held.node, boot, epoch: ReceiverEpoch::Shard(held.epoch) })
+            Ok(known.assignment().and_then(|assigned| {
+                let boot = state.nodes().get(&assigned.node)?.boot;
+                Some(Location {
+                    node: assigned.node,
+                    boot,
+                    epoch: ReceiverEpoch::Shard(assigned.epoch),
+                })
             }))
         }
         Receiver::Node(node) => {

@@ -69,7 +69,7 @@ async fn answer(
     let deadline = opened_at + left;
     let cancelled = CancellationToken::new();
     let event: Arc<str> = request.event.into();
-    let Some(data) = local.hold(Bytes::copy_from_slice(request.data.0)) else {
+    let Some(data) = local.reserve(Bytes::copy_from_slice(request.data.0)) else {
         // There is no room. The sender tries again.
         return stream.refuse(StreamRefused::Busy);
     };

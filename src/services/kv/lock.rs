@@ -66,7 +66,7 @@ impl Namespace {
         let until = end(kv.clock.now(), ttl);
         let acquire = KvOperation::Acquire { path: path.clone(), holder, ttl_ms: millis(ttl) };
         match kv.submit(acquire).await? {
-            KvOutcome::Held { token } => Ok(Lock::held(kv, path, token, until, ttl)),
+            KvOutcome::Locked { token } => Ok(Lock::acquired(kv, path, token, until, ttl)),
             other => unreachable!("{other:?} does not answer it"),
         }
     }
@@ -91,7 +91,7 @@ impl Namespace {
 }
 
 impl Lock {
-    fn held(kv: Kv, path: KeyPath, token: u64, until: Moment, ttl: Duration) -> Self {
+    fn acquired(kv: Kv, path: KeyPath, token: u64, until: Moment, ttl: Duration) -> Self {
         let until = Arc::new(Mutex::new(until));
         let (lost, stop) = (CancellationToken::new(), CancellationToken::new());
         let renewing =

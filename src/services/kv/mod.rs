@@ -200,7 +200,7 @@ impl BatchedChange for KvOperation {
     /// Releases a lock that was acquired for a caller that had given up.
     fn undo(self, outcome: &KvOutcome) -> Option<Self> {
         match (self, outcome) {
-            (Self::Acquire { path, .. }, KvOutcome::Held { token }) => {
+            (Self::Acquire { path, .. }, KvOutcome::Locked { token }) => {
                 Some(Self::Release { path, token: *token })
             }
             _ => None,

@@ -314,16 +314,16 @@ async fn a_lock_is_held_by_one_over_the_death_of_a_leader_and_its_token_grows() 
         place.kvs.iter().filter(|(id, _)| **id != leader).map(|(_, kv)| kv.clone()).collect();
     let [one, two] = [0, 1].map(|nth: usize| nodes[nth].namespace("test"));
     let ttl = Duration::from_secs(8);
-    let held = one.lock("job", ttl).await.unwrap();
+    let lock = one.lock("job", ttl).await.unwrap();
 
     let taken = two.lock("job", ttl).await;
     assert!(matches!(taken, Err(KvError::Refused(KvRefusal::Taken { .. }))), "{taken:?}");
     place.kill(leader).await;
-    let first = held.token();
+    let first = lock.token();
     let waiting = tokio::spawn(async move { two.lock_when_free("job", ttl).await });
     one.put("over", "the change of leader").await.unwrap();
-    assert!(held.is_held() && !waiting.is_finished());
-    drop(held);
+    assert!(lock.is_held() && !waiting.is_finished());
+    drop(lock);
 
     let next = waiting.await.unwrap().unwrap();
     assert!(next.token() > first && next.is_held());
@@ -335,7 +335,7 @@ async fn a_lock_is_held_by_one_over_the_death_of_a_leader_and_its_token_grows() 
 async fn a_lock_renews_itself_and_says_when_it_is_lost() {
     let place = Place::of(1).await;
     let node = &place.all()[0];
-    let held = node.lock("job", LOCK_TTL_MIN).await.unwrap();
+    let lock = node.lock("job", LOCK_TTL_MIN).await.unwrap();
     let began = Instant::now();
     let path = node.path("job");
     let mut states = node.kv.states.clone();
@@ -344,12 +344,12 @@ async fn a_lock_renews_itself_and_says_when_it_is_lost() {
         until.is_some_and(|until| until > 2_500)
     });
     tokio::time::timeout(PATIENCE, renewed).await.unwrap().unwrap();
-    assert!(held.is_held() && began.elapsed() > LOCK_TTL_MIN);
+    assert!(lock.is_held() && began.elapsed() > LOCK_TTL_MIN);
 
     node.delete("job").await.unwrap();
 
-    tokio::time::timeout(PATIENCE, held.lost().cancelled()).await.unwrap();
-    assert!(!held.is_held());
+    tokio::time::timeout(PATIENCE, lock.lost().cancelled()).await.unwrap();
+    assert!(!lock.is_held());
     assert!(matches!(
         node.lock("job", Duration::from_millis(999)).await,
         Err(KvError::Refused(KvRefusal::Ttl(999)))
@@ -362,7 +362,7 @@ async fn slow_answers_do_not_delay_the_renewals_of_a_lock() {
     let node = place.follower().await;
     place.cluster.delay(Duration::from_millis(20));
     let (began, path, mut states) = (Instant::now(), node.path("job"), node.kv.states.clone());
-    let _held = node.lock("job", Duration::from_secs(3)).await.unwrap();
+    let _lock = node.lock("job", Duration::from_secs(3)).await.unwrap();
 
     let mut ends = BTreeSet::new();
     let renewed = states.wait_for(|state| {

@@ -286,12 +286,13 @@ impl Agent {
         self.note_halt(state);
         self.follow_resharding(state);
         self.final_reports.forget_the_settled(state);
-        let is_outdated =
-            |id: ShardId, held: &RunningShard| Some(held.cluster_config) != state.config_of(id);
-        let outdated = self.running.iter().filter(|(id, held)| is_outdated(**id, held));
+        let is_outdated = |id: ShardId, running: &RunningShard| {
+            Some(running.cluster_config) != state.config_of(id)
+        };
+        let outdated = self.running.iter().filter(|(id, running)| is_outdated(**id, running));
         let doing = CurrentShards {
             outdated: outdated.map(|(shard, _)| *shard).collect(),
-            running: self.running.iter().map(|(shard, held)| (*shard, held.epoch)).collect(),
+            running: self.running.iter().map(|(shard, running)| (*shard, running.epoch)).collect(),
             releasing: self.final_reports.epochs(),
             resting: &self.halts.resting | &self.waiting_for_resharding(state),
             may_run: self.options.lease.holds()
@@ -309,11 +310,11 @@ impl Agent {
                     let is_handoff = state.shard(shard).is_some_and(|it| {
                         it.handoff().is_some() && it.is_owned_by(self.options.me)
                     });
-                    if let Some(held) = self.running.get_mut(&shard)
-                        && !(is_handoff && held.delays_handoff(Instant::now()))
+                    if let Some(running) = self.running.get_mut(&shard)
+                        && !(is_handoff && running.delays_handoff(Instant::now()))
                     {
-                        held.is_handed_off |= is_handoff;
-                        held.stop.cancel();
+                        running.is_handed_off |= is_handoff;
+                        running.stop.cancel();
                     }
                 }
                 ShardAction::Release(shard, epoch) => {
@@ -330,28 +331,30 @@ impl Agent {
     }
 
     fn follow_checkpoints(&self, state: &State) {
-        self.running.iter().for_each(|(shard, held)| held.follow_checkpoint(state.shard(*shard)));
+        self.running
+            .iter()
+            .for_each(|(shard, running)| running.follow_checkpoint(state.shard(*shard)));
     }
 
     fn ended(&mut self, ended: Result<(ShardId, ShardEnd), tokio::task::JoinError>, state: &State) {
         // A panic in apolo's own code ends the process. A shard with only half of its tasks would be worse than none.
         let (shard, end) = ended.expect("a shard's task does not panic");
-        let Some(mut held) = self.running.remove(&shard) else { return };
+        let Some(mut running) = self.running.remove(&shard) else { return };
         if !matches!(end, ShardEnd::Halted(_)) {
             self.options.registry.remove(shard);
         }
         match end {
-            ShardEnd::Halted(fatal) => self.keep_halted(shard, held, fatal),
+            ShardEnd::Halted(fatal) => self.keep_halted(shard, running, fatal),
             ShardEnd::Stopped => {
                 let known = state.shard(shard);
-                let Some(known) = known.filter(|known| known.epoch() == Some(held.epoch)) else {
+                let Some(known) = known.filter(|known| known.epoch() == Some(running.epoch)) else {
                     return;
                 };
                 // Without a final report, the shard would start here again from an older checkpoint.
-                if held.is_handed_off || known.handoff().is_some() {
-                    let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
+                if running.is_handed_off || known.handoff().is_some() {
+                    let seen = running.seen(shard, Instant::now(), self.options.shard_timeout);
                     let report = report::final_report(&seen, known, UnixMillis::now());
-                    let uncommitted = std::mem::take(&mut *held.uncommitted());
+                    let uncommitted = std::mem::take(&mut *running.uncommitted());
                     self.final_reports.add(FinalReport { report, uncommitted });
                 }
             }

@@ -75,7 +75,7 @@ impl Agent {
                 guilds.note_sets(open);
             }
         }
-        self.running.iter().for_each(|(shard, held)| held.follow_resharding(state, *shard));
+        self.running.iter().for_each(|(shard, running)| running.follow_resharding(state, *shard));
     }
 
     /// This node's shards that must not start yet. After the switch, a shard may still run under its former id.
@@ -83,7 +83,7 @@ impl Agent {
         let renamed = self
             .running
             .iter()
-            .filter_map(|(id, held)| state.id_of(held.key).filter(|now| now != id));
+            .filter_map(|(id, running)| state.id_of(running.key).filter(|now| now != id));
         let owned = state.all_owned_by(self.options.me).map(|(id, _)| id);
         owned.filter(|id| state.awaits_proof(*id)).chain(renamed).collect()
     }
@@ -91,9 +91,9 @@ impl Agent {
     /// Gives each copy of guilds a standby.
     pub(super) fn arrange_copies(&mut self, state: &State) {
         let has_copy = |id: ShardId| !id.is_side() || state.resharding().pending().is_some();
-        let running = self.running.iter().filter(|(id, _)| has_copy(**id));
+        let with_copy = self.running.iter().filter(|(id, _)| has_copy(**id));
         if let Some(copies) = &mut self.copies {
-            copies.arrange(state, running.map(|(_, held)| held.key));
+            copies.arrange(state, with_copy.map(|(_, running)| running.key));
         }
     }
 

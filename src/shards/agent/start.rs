@@ -36,21 +36,21 @@ struct OwnedShard {
 
 impl Agent {
     pub(super) fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch, fence: Fence) {
-        let Some((config, held)) = state.config_of(shard).zip(state.shard(shard)) else { return };
+        let Some((config, record)) = state.config_of(shard).zip(state.shard(shard)) else { return };
         self.halts.remove(shard);
-        let options = self.connection(shard, config, held, state.last_session(shard));
+        let options = self.connection(shard, config, record, state.last_session(shard));
         let (connector, handles) = Connector::new(options, Arc::clone(&self.options.permits))
             .expect("the gateway's URL was admitted when the node started");
         let notice = self.sets.notice_for(shard);
         let role = ShardRole::new(state, shard, handles.received.clone(), notice);
         let stop = CancellationToken::new();
         let owned = OwnedShard { shard, total: config.total, epoch };
-        let after = held.session().map(|_| held.checkpoint()).unwrap_or_default();
+        let after = record.session().map(|_| record.checkpoint()).unwrap_or_default();
         let backlog = self.backlog_of(owned, after, &role);
-        let resumed = held.session().map(|_| after.session);
+        let resumed = record.session().map(|_| after.session);
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
         let buffer = ReplayBuffer::of(live_counts.totals().guilds);
-        let guilds = self.copy_of(&role, held, backlog.as_ref(), buffer);
+        let guilds = self.copy_of(&role, record, backlog.as_ref(), buffer);
         let shared = self.shared(owned, handles.commands, fence, stop.clone(), guilds.reader());
         let lapses = self.lapses(Arc::clone(&shared));
         let running = RunningShard {
@@ -61,7 +61,7 @@ impl Agent {
             stop: stop.clone(),
             shared,
             contexts: lapses.contexts.subscribe(),
-            progress: Arc::new(Mutex::new(Progress::at_start(held, live_counts.totals()))),
+            progress: Arc::new(Mutex::new(Progress::at_start(record, live_counts.totals()))),
             uncommitted: Arc::default(),
             status: handles.status,
             received: handles.received,
@@ -80,7 +80,7 @@ impl Agent {
             session: after.session,
             handled: after.sequence,
             backlog,
-            unreported: held.health().last_check.is_none(),
+            unreported: record.health().last_check.is_none(),
             live_counts,
             uncommitted: Arc::clone(&running.uncommitted),
             guilds,
@@ -88,7 +88,7 @@ impl Agent {
             interactions: self.options.gateway.interactions.clone(),
         };
         running.follow_resharding(state, shard);
-        running.follow_checkpoint(Some(held));
+        running.follow_checkpoint(Some(record));
         self.options.registry.put(shard, registered(&running, handles.control));
         self.running.insert(shard, running);
         let connection =
@@ -104,16 +104,16 @@ impl Agent {
         &self,
         shard: ShardId,
         ClusterConfig { total, intents, .. }: ClusterConfig,
-        held: &Shard,
+        record: &Shard,
         previous: SessionNumber,
     ) -> gateway::GatewayOptions {
-        let (template, after) = (self.options.gateway.clone(), held.checkpoint().sequence);
+        let (template, after) = (self.options.gateway.clone(), record.checkpoint().sequence);
         let profile = template.profile.clone().with_intents(Intents::from_bits_truncate(intents));
         gateway::GatewayOptions {
             shard,
             total,
             profile: profile.with_fields(self.raft.states().borrow().identify_fields()),
-            resume: held.session().map(|session| ResumePoint { session: session.clone(), after }),
+            resume: record.session().map(|session| ResumePoint { session: session.clone(), after }),
             previous,
             ..template
         }
@@ -155,7 +155,7 @@ impl Agent {
     fn copy_of(
         &self,
         role: &ShardRole,
-        held: &Shard,
+        record: &Shard,
         backlog: Option<&BacklogFeed>,
         buffer: ReplayBuffer,
     ) -> GuildCopy {
@@ -163,10 +163,11 @@ impl Agent {
             Some(guilds) if role.has_guilds() => guilds,
             _ => return GuildCopy::none(),
         };
-        let (session, checkpoint) = (held.session().map(|session| &session.id), held.checkpoint());
+        let (session, checkpoint) =
+            (record.session().map(|session| &session.id), record.checkpoint());
         let shown_from = backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint));
         let mut copy = guilds.shard(role.key, session, shown_from);
-        copy.hold_at_most(buffer.half());
+        copy.limit_checkpoint_delay(buffer.half());
         if session.is_some() && self.raft.cluster_states().borrow().nodes().len() > 1 {
             copy.await_standby(checkpoint.sequence);
         }

@@ -72,7 +72,7 @@ impl ServedTimes {
         // Nodes before format 14 have saved no time, and have left waiting events as if they had crashed.
         let may_be_older =
             state.format() < Format::SERVED_TIMES || is_unmoved && self.saved.is_none();
-        if may_be_older && !state.claims().held().any(|claim| may_have_unhandled(claim)) {
+        if may_be_older && !state.claims().granted().any(|claim| may_have_unhandled(claim)) {
             return DoubtEnd::AtStart;
         }
         DoubtEnd::After(match self.saved {
@@ -85,7 +85,7 @@ impl ServedTimes {
 /// Whether any process of the bot may be getting events. A displaced one gets those that are lent to it.
 pub fn is_served(state: &State) -> bool {
     let claims = state.claims();
-    claims.held().any(|claim| claim.status == ClaimStatus::Connected)
+    claims.granted().any(|claim| claim.status == ClaimStatus::Connected)
         || claims.waiting().iter().any(|waiter| waiter.request == ClaimRequest::Fallback)
 }
 

@@ -555,5 +555,5 @@ fn enters_at_owner(state: &State, bot_shard: BotShard, shard: ShardId) -> bool {
 }
 
 fn newest_claim(state: &State) -> Epoch {
-    state.claims().held().map(|claim| claim.epoch).max().unwrap_or_default()
+    state.claims().granted().map(|claim| claim.epoch).max().unwrap_or_default()
 }

@@ -355,7 +355,7 @@ impl ShardBacklog {
             self.queues.values_mut().filter(|it| it.blocks(now)).for_each(EventQueue::overrun);
         }
         let mut free: Vec<_> =
-            self.queues.values_mut().filter(|it| it.bytes() > 0 && !it.is_held()).collect();
+            self.queues.values_mut().filter(|it| it.bytes() > 0 && !it.is_pinned()).collect();
         let mut free_bytes: usize = free.iter().map(|queue| queue.bytes()).sum();
         while let Some(((_, at), queue)) =
             free.iter_mut().filter_map(|it| Some((it.oldest()?, it))).min_by_key(|(it, _)| *it)

@@ -166,8 +166,9 @@ mod tests {
 
     /// A report for every shard that its events are handled up to `sequence`.
     fn all_at(state: &State, sequence: u64) -> Vec<ShardReport> {
-        let report = |(shard, held): (&ShardId, &apolo_consensus::state::Shard)| {
-            ShardReport::new(*shard, held.epoch().unwrap()).at(SessionNumber(1), Sequence(sequence))
+        let report = |(shard, record): (&ShardId, &apolo_consensus::state::Shard)| {
+            ShardReport::new(*shard, record.epoch().unwrap())
+                .at(SessionNumber(1), Sequence(sequence))
         };
         state.shards().iter().map(report).collect()
     }

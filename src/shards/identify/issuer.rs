@@ -163,13 +163,14 @@ impl PermitIssuer {
 
     pub(crate) fn ask(&mut self, ask: QueuedPermit, state: &State) {
         let QueuedPermit { shard, reply } = ask;
-        let Some((epoch, held)) = state.shard(shard).and_then(|held| Some((held.epoch()?, held)))
+        let Some((epoch, record)) =
+            state.shard(shard).and_then(|record| Some((record.epoch()?, record)))
         else {
             // The shard has moved to another node, and the connection that asked is about to be stopped.
             return;
         };
         // No bot waits for a side shard, so it never uses the reserve.
-        let started = held.checkpoint().session.0 > 0 && !shard.is_side();
+        let started = record.checkpoint().session.0 > 0 && !shard.is_side();
         let purpose = if started { IdentifyPurpose::Recover } else { IdentifyPurpose::Start };
         self.waiting.retain(|(waiting, _)| *waiting != shard);
         self.waiting.push((shard, reply));

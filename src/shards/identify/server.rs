@@ -23,11 +23,11 @@ use super::{
     wire::{self, PermitAnswer, PermitGrant, PermitRequest},
 };
 
-/// How long a request is held if there is no permit yet. It is short because a shard that begins to wait is only
+/// How long a request waits if there is no permit yet. It is short because a shard that begins to wait is only
 /// included in the node's next request.
-const HOLD: Duration = Duration::from_millis(100);
+const REQUEST_WAITS_MAX: Duration = Duration::from_millis(100);
 
-/// How often to check for new permits while a request is held. Each turn of a bucket is up to this much longer.
+/// How often to check for new permits while a request waits. Each turn of a bucket is up to this much longer.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// How many shards of one node can wait at the same time: as many as a bot can have.
@@ -94,7 +94,7 @@ impl PermitServer {
 
     async fn wait(&self, node: NodeId, shards: &[ShardId], received: Instant) -> Vec<PermitGrant> {
         self.queue(node, shards);
-        let until = received + HOLD;
+        let until = received + REQUEST_WAITS_MAX;
         loop {
             let granted = self.granted(node, received);
             if !granted.is_empty() || Instant::now() >= until {

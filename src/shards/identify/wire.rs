@@ -1,6 +1,6 @@
 //! The messages with which a node gets identify permits from a leader on another node, encoded by apolo's [`codec`].
 //!
-//! A node asks for all of its waiting shards at once, again and again, and the leader holds each request for a moment.
+//! A node asks for all of its waiting shards at once, again and again, and the leader lets each request wait for a moment.
 //! The node counts a permit's lifetime from the time at which it sent the request. So the permit never lasts longer on
 //! the node than on the leader.
 

@@ -434,6 +434,6 @@ fn intents_problem(state: &State) -> Option<Problem> {
 /// Names a process on the cluster's gateway that has asked for more than these intents.
 pub fn needs_other_intents(state: &State, intents: u64) -> Option<Problem> {
     let removed = state.cluster_config()?.intents & !intents;
-    let mut processes = state.claims().held().map(|claim| &claim.process);
+    let mut processes = state.claims().granted().map(|claim| &claim.process);
     processes.find(|it| it.intents & removed != 0).map(|it| Problem::NeedsIntents(it.bot_shard))
 }

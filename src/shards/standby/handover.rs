@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::{fetch::ask_reaches, lists::ask_held, others};
+use super::{fetch::ask_reaches, lists::ask_stored_lists, others};
 use apolo_base::model::{NodeId, ShardId};
 use apolo_consensus::state::{Drain, State};
 use apolo_consensus::transport::Transport;
@@ -67,7 +67,7 @@ async fn wait_for_owner(
             let has_it = reaches.iter().any(|(id, reach)| {
                 *id == shard && reach.session == need.session && reach.position >= need.position
             });
-            if !has_it && guilds.held(shard).await.is_some_and(|own| own.session == need.session) {
+            if !has_it && guilds.reach(shard).await.is_some_and(|own| own.session == need.session) {
                 needs.push((shard, need));
             }
         }
@@ -86,8 +86,8 @@ async fn wait_for_lists(
 ) {
     for shard in shards {
         while is_connected(transport, owner) && guilds.list_status(shard).await.has_lists {
-            match ask_held(transport, owner, shard).await {
-                Some(held) if !held.is_settled => sleep(ASK_EVERY).await,
+            match ask_stored_lists(transport, owner, shard).await {
+                Some(stored) if !stored.is_settled => sleep(ASK_EVERY).await,
                 Some(_) => break,
                 None => return,
             }

@@ -8,7 +8,7 @@ use super::{
     intake::GuildCopyAssembler,
     lists::{self, ListFetcher, ListFollower},
     message::{
-        GuildCopyRequest, HeldLists, Item, KeepFrame, Reaches, ReceivedPositions, decode, encode,
+        GuildCopyRequest, Item, KeepFrame, Reaches, ReceivedPositions, StoredLists, decode, encode,
     },
     sending::{Frame, SendProgress, Sending},
 };
@@ -85,7 +85,7 @@ impl GuildCopyServer {
             }
             Some(GuildCopyRequest::HaveLists(shard)) => {
                 let ListStatus { has_lists, is_settled } = self.guilds.list_status(shard).await;
-                let answer = encode(&HeldLists { has_lists, is_settled });
+                let answer = encode(&StoredLists { has_lists, is_settled });
                 let _ = stream.send(&answer, FRAME_WITHIN).await;
                 stream.finish();
             }
@@ -100,8 +100,8 @@ impl GuildCopyServer {
     async fn reaches(&self, shards: &[ShardId]) -> Reaches {
         let mut reaches = Vec::new();
         for shard in shards.iter().take(SHARDS_MAX) {
-            if let Some(held) = self.guilds.held(*shard).await {
-                reaches.push((*shard, held.into()));
+            if let Some(reach) = self.guilds.reach(*shard).await {
+                reaches.push((*shard, reach.into()));
             }
         }
         reaches

@@ -16,7 +16,7 @@ use super::{
     fetch::ANSWER_WITHIN,
     give::BYTES_A_SECOND,
     keep::FRAME_WITHIN,
-    message::{GuildCopyRequest, HeldLists, ListBatch, decode, encode},
+    message::{GuildCopyRequest, ListBatch, StoredLists, decode, encode},
     sending::PART_MAX,
 };
 use apolo_base::hooks::spawn_blocking;
@@ -79,11 +79,13 @@ impl ListFetcher {
                 sleep(RETRY).await;
                 unasked.retain(|node| nodes().contains(node));
             }
-            let asked = unasked.iter().map(|node| ask_held(&self.transport, *node, shard));
+            let asked = unasked.iter().map(|node| ask_stored_lists(&self.transport, *node, shard));
             let answers = join_all(asked).await;
-            for (node, held) in std::mem::take(&mut unasked).into_iter().zip(answers) {
-                let is_done = match held {
-                    Some(held) => !held.has_lists || self.fetch(node, shard, &guilds, false).await,
+            for (node, stored) in std::mem::take(&mut unasked).into_iter().zip(answers) {
+                let is_done = match stored {
+                    Some(stored) => {
+                        !stored.has_lists || self.fetch(node, shard, &guilds, false).await
+                    }
                     None => false,
                 };
                 if !is_done {
@@ -180,17 +182,17 @@ pub(super) async fn send(mut lists: Option<LentLists>, mut stream: Stream) -> Op
 }
 
 /// Asks a node what it has of a shard's lists. `None` if it does not answer.
-pub(super) async fn ask_held(
+pub(super) async fn ask_stored_lists(
     transport: &Transport,
     node: NodeId,
     shard: ShardId,
-) -> Option<HeldLists> {
+) -> Option<StoredLists> {
     let ask = encode(&GuildCopyRequest::HaveLists(shard));
     match transport.request(node, Protocol::Guilds, &ask, ANSWER_WITHIN).await {
         Ok(answer) => decode(&answer),
         // It keeps no copies.
         Err(TransportError::Refused { reason: StreamRefused::NotServed, .. }) => {
-            Some(HeldLists { has_lists: false, is_settled: true })
+            Some(StoredLists { has_lists: false, is_settled: true })
         }
         Err(_) => None,
     }

@@ -19,7 +19,7 @@ pub(super) enum GuildCopyRequest {
     /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`ReceivedPositions`].
     /// After the items, a frame names the shards that have new lists of members.
     Keep,
-    /// Asks what the peer has of a shard's lists of members. The answer is [`HeldLists`].
+    /// Asks what the peer has of a shard's lists of members. The answer is [`StoredLists`].
     HaveLists(ShardId),
     /// Asks for the lists that reach `since`, except for those of the guilds `have`. The answer is a sequence of
     /// [`ListBatch`]es that ends with an empty one.
@@ -31,7 +31,7 @@ pub(super) type KeepFrame = (Vec<Item>, Vec<ShardId>);
 
 /// What a node has of a shard's lists of members. See [`apolo_discord::guilds::ListStatus`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub(super) struct HeldLists {
+pub(super) struct StoredLists {
     pub(super) has_lists: bool,
     pub(super) is_settled: bool,
 }
@@ -115,7 +115,7 @@ pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<Reaches>(bytes);
     codec::fuzz::<Item>(bytes);
     codec::fuzz::<ReceivedPositions>(bytes);
-    codec::fuzz::<HeldLists>(bytes);
+    codec::fuzz::<StoredLists>(bytes);
     codec::fuzz::<ListBatch>(bytes);
 }
 
@@ -156,7 +156,7 @@ mod tests {
             line("taken", &vec![(shard, Some(up_to)), (ShardId(1), None)]),
             line("new-lists", &(vec![Item::End(shard)], vec![shard])),
             line("have-lists", &GuildCopyRequest::HaveLists(shard)),
-            line("held-lists", &HeldLists { has_lists: true, is_settled: false }),
+            line("held-lists", &StoredLists { has_lists: true, is_settled: false }),
             line("fetch-lists", &fetch_lists),
             line("list-batch", &ListBatch { up_to, bytes: 5 }),
         ];

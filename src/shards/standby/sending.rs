@@ -67,8 +67,8 @@ struct UnsentRecords {
 
 impl Sending {
     pub(super) fn new(shard: ShardId, snapshot: Snapshot) -> Self {
-        let Snapshot { held, own, guilds, changed } = snapshot;
-        let begin = Item::Begin { shard, reach: held.into(), own, guilds };
+        let Snapshot { reach, own, guilds, changed } = snapshot;
+        let begin = Item::Begin { shard, reach: reach.into(), own, guilds };
         Self { shard, begin: Some(begin), guilds: changed.into_iter(), rest: None }
     }
 
@@ -91,7 +91,7 @@ impl Sending {
                     self.rest = Some(UnsentRecords { guild, up_to, bytes });
                 }
                 // The bot has left the guild in the meantime.
-                None if guilds.held(self.shard).await.is_some() => {}
+                None if guilds.reach(self.shard).await.is_some() => {}
                 None => return SendProgress::Failed,
             }
         }
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_large_record_goes_in_parts() {
         let snapshot = Snapshot {
-            held: apolo_discord::guilds::GuildCopyPosition {
+            reach: apolo_discord::guilds::GuildCopyPosition {
                 session: apolo_base::model::SessionId(String::new()),
                 position: Sequence(1),
             },

@@ -127,7 +127,7 @@ scenarios!(
             run.pass(seconds(1));
         }
         run.within(30, "the shards are balanced", |run| run.has_shards(at));
-        assert!(run.states.newest.claims().held().all(|it| it.is_resumable), "too early");
+        assert!(run.states.newest.claims().granted().all(|it| it.is_resumable), "too early");
         run.fails_on(at, 1);
     }
 );

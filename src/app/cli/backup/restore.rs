@@ -161,12 +161,12 @@ impl KeysRestored {
             0 => String::new(),
             some => format!(" in place of {}", many(some, "key")),
         };
-        let held = match self.locks {
+        let locks = match self.locks {
             0 => String::new(),
             some => format!("; {} still held", many(some, "lock")),
         };
         let (keys, revision) = (many(self.keys, "key"), thousands(self.revision));
-        format!("restored {keys}{gone} at revision {revision}{held}")
+        format!("restored {keys}{gone} at revision {revision}{locks}")
     }
 }
 

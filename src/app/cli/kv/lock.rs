@@ -57,9 +57,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
             .help("The lock is renewed three times within this time."));
     }
     let asking = Asking::new(common)?;
-    let mut held = acquire(&asking, name, ttl, wait.unwrap_or_default()).await?;
-    let ended = held.watch_over(&command).await;
-    let release = KvAsk::Release { key: held.name.clone(), token: held.token };
+    let mut acquired = acquire(&asking, name, ttl, wait.unwrap_or_default()).await?;
+    let ended = acquired.watch_over(&command).await;
+    let release = KvAsk::Release { key: acquired.name.clone(), token: acquired.token };
     let released = asking.change(release).await;
     let status = ended?;
     if !status.success() {
@@ -69,7 +69,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 }
 
 /// A lock that this process holds.
-struct HeldLock<'a> {
+struct AcquiredLock<'a> {
     asking: &'a Asking,
     name: String,
     token: u64,
@@ -91,7 +91,7 @@ async fn acquire(
     name: String,
     ttl: Duration,
     wait: Duration,
-) -> Result<HeldLock<'_>, CommandFailure> {
+) -> Result<AcquiredLock<'_>, CommandFailure> {
     let deadline = Instant::now() + wait;
     let holder = format!("cli-{}-{:08x}", std::process::id(), rand::random::<u32>());
     loop {
@@ -103,7 +103,7 @@ async fn acquire(
                     CommandFailure::failed("this version can't read the node's answer: use the node's own version of apolo")
                 })?;
                 let (until, renew_at) = (sent + (ttl - ttl / MARGIN), sent + ttl / 3);
-                return Ok(HeldLock { asking, name, token, ttl, until, renew_at });
+                return Ok(AcquiredLock { asking, name, token, ttl, until, renew_at });
             }
             Err(failure) if failure.again() == Again::Same => return Err(failure),
             Err(failure) if Instant::now() >= deadline => return Err(failure),
@@ -112,7 +112,7 @@ async fn acquire(
     }
 }
 
-impl HeldLock<'_> {
+impl AcquiredLock<'_> {
     /// Runs the command until it ends, or until the lock is lost.
     async fn watch_over(&mut self, command: &[String]) -> Result<ExitStatus, CommandFailure> {
         let mut child = self.start(command)?;

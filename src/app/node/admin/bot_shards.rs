@@ -154,7 +154,7 @@ impl NodeBacklogs {
 }
 
 fn missing_intents(state: &State) -> Option<String> {
-    let connected = state.claims().held().filter(|it| it.status == ClaimStatus::Connected);
+    let connected = state.claims().granted().filter(|it| it.status == ClaimStatus::Connected);
     let asked = connected.fold(0, |all, claim| all | claim.process.intents);
     let missing = asked & !state.cluster_config()?.intents;
     (missing != 0).then(|| Intents::among(missing).to_string())

@@ -80,20 +80,20 @@ fn drain(state: &State, node: &str, wanted: bool) -> Result<(Command, String), S
 
 fn hand_off(state: &State, shard: ShardId, to: &str) -> Result<(Command, String), String> {
     let (to, known) = find(state, to)?;
-    let held = state.shards().get(&shard).ok_or_else(|| {
+    let record = state.shards().get(&shard).ok_or_else(|| {
         format!(
             "there is no shard {shard}: they are numbered from 0 to {}",
             state.shards().len().saturating_sub(1)
         )
     })?;
     let name = &known.name;
-    if held.is_owned_by(to) {
+    if record.is_owned_by(to) {
         return Err(format!("{name} already owns shard {shard}"));
     }
     if !known.takes_shards() {
         return Err(format!("{name} accepts no shards: it is lost or drained"));
     }
-    let from = held.epoch();
+    let from = record.epoch();
     if from.is_none() {
         return Err(format!("no node owns shard {shard} at the moment; the leader will assign it"));
     }
@@ -196,10 +196,10 @@ pub(in crate::app::node) async fn respawn(
     }
     let mut owners: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
     for (id, shard) in state.shards() {
-        if let Some(held) = shard.assignment()
+        if let Some(assigned) = shard.assignment()
             && wanted.is_none_or(|one| one == *id)
         {
-            owners.entry(held.node).or_default().push(*id);
+            owners.entry(assigned.node).or_default().push(*id);
         }
     }
     if owners.is_empty() {

@@ -124,9 +124,9 @@ fn status(state: &State, copy: &BotCopy) -> CopyStatus {
 
 /// A report is later than the claims, and a lost node's last one stays.
 fn is_connected(state: &State, copy: &BotCopy) -> bool {
-    let held = state.claims().held().filter(|it| it.status == ClaimStatus::Connected);
+    let connected = state.claims().granted().filter(|it| it.status == ClaimStatus::Connected);
     let waiting = state.claims().waiting().iter().map(|it| (it.node, it.process.bot_shard));
-    let mut all = held.map(|it| (it.node, it.process.bot_shard)).chain(waiting);
+    let mut all = connected.map(|it| (it.node, it.process.bot_shard)).chain(waiting);
     all.any(|(node, bot_shard)| node == copy.node && copy.overlaps(Some(bot_shard)))
 }
 

@@ -112,7 +112,7 @@ async fn change(kv: &Kv, op: KvOperation) -> Result<KvAnswer, RequestError> {
         KvOutcome::Number { value, .. } => {
             KvDone { revision, number: Some(value), ..KvDone::default() }
         }
-        KvOutcome::Held { token } => KvDone { token: Some(token), ..KvDone::default() },
+        KvOutcome::Locked { token } => KvDone { token: Some(token), ..KvDone::default() },
         KvOutcome::Changed { .. } | KvOutcome::Unchanged | KvOutcome::Refused(_) => {
             KvDone { revision, ..KvDone::default() }
         }

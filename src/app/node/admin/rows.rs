@@ -75,7 +75,8 @@ pub(in crate::app::node) fn add(
     }
     for row in &mut view.shards {
         let owner = state.shards().get(&row.shard).and_then(|shard| shard.assignment());
-        let said = owner.and_then(|held| answers.nodes.get(&held.node)?.rows.get(&row.shard));
+        let said =
+            owner.and_then(|assigned| answers.nodes.get(&assigned.node)?.rows.get(&row.shard));
         // If the epochs differ, the shard has moved or restarted in the meantime.
         if let Some(said) = said.filter(|said| !row.here && said.epoch == row.epoch) {
             *row = ShardRow { here: false, ..said.clone() };
@@ -91,7 +92,7 @@ pub(super) fn row(
     learns_intents: bool,
     now: Instant,
 ) -> ShardRow {
-    let owner = shard.assignment().and_then(|held| state.nodes().get(&held.node));
+    let owner = shard.assignment().and_then(|assigned| state.nodes().get(&assigned.node));
     let health = shard.health();
     let halted = state.ledger().halted().filter(|halted| halted.shard == id);
     let committed = ShardRow {

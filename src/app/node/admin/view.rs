@@ -98,8 +98,8 @@ impl fmt::Debug for NodeView {
 impl NodeView {
     fn nodes(&self, state: &State) -> Vec<NodeRow> {
         let mut shards: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for held in state.shards().values().filter_map(Shard::assignment) {
-            *shards.entry(held.node).or_default() += 1;
+        for assigned in state.shards().values().filter_map(Shard::assignment) {
+            *shards.entry(assigned.node).or_default() += 1;
         }
         let members = self.raft.members().borrow().clone();
         let leader = self.core.leader();

@@ -70,7 +70,7 @@ impl Situation {
     /// `extra` has the intents of this node's extra clients.
     pub(super) fn of(state: &State, me: NodeId, extra: &[u64], is_total_set: bool) -> Self {
         let (claims, resharding) = (state.claims(), state.resharding());
-        let connected = || claims.held().filter(|it| it.status == ClaimStatus::Connected);
+        let connected = || claims.granted().filter(|it| it.status == ClaimStatus::Connected);
         let processes = || {
             let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Fallback);
             let all = connected().map(|it| (it.node, it.process.intents));

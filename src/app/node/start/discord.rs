@@ -312,7 +312,8 @@ impl DiscordApi {
         }
         if !self.answered {
             let state = state(raft);
-            let needed = state.shards().values().filter(|held| held.session().is_none()).count();
+            let needed =
+                state.shards().values().filter(|record| record.session().is_none()).count();
             let needed = u32::try_from(needed).unwrap_or(u32::MAX);
             if let Err(error) = check_budget(&state, needed) {
                 // Not an error: shards with a session need no identify, and each of the others waits for its own.

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     enrol,
-    identity::{HeldAuthority, Proof, Trust},
+    identity::{LocalAuthority, Proof, Trust},
     member::{ClusterMember, name_members, watch_lease},
 };
 use crate::app::node::host::Host;
@@ -127,7 +127,7 @@ impl NodeEntry {
         warn!(%error, "this node joins its cluster again, as a new member");
         let node = store::StoreOptions::default().node;
         let trust = match Trust::open(&self.config, node, false)? {
-            Trust::Proof(Proof::Held(held)) => held,
+            Trust::Proof(Proof::Authority(authority)) => authority,
             // The token names the cluster. It is presented once the directory is open.
             Trust::Proof(Proof::Given(_)) | Trust::Invited(_) | Trust::Expired(..) => {
                 return self.open(Some(lost)).await;
@@ -158,8 +158,8 @@ impl NodeEntry {
             identity,
             recovered,
         };
-        let held = match trust {
-            Trust::Proof(Proof::Held(held)) => held,
+        let authority = match trust {
+            Trust::Proof(Proof::Authority(authority)) => authority,
             Trust::Proof(Proof::Given(kept)) => return self.settle_with(settled, *kept).await,
             Trust::Invited(token) => {
                 let enrolled = self.enrol(*token, &settled.identity, self.waiting.clone()).await?;
@@ -171,9 +171,12 @@ impl NodeEntry {
                 return self.settle_with(settled, renewed).await;
             }
         };
-        let Some(standing) = standing else { return Ok((settled, Proof::Held(held))) };
+        let Some(standing) = standing else { return Ok((settled, Proof::Authority(authority))) };
         let (node, boot) = (settled.identity.node, settled.identity.boot);
-        match self.seek_cluster(&held, node, boot, Arc::clone(&settled.store), standing).await? {
+        match self
+            .seek_cluster(&authority, node, boot, Arc::clone(&settled.store), standing)
+            .await?
+        {
             Found::Formed { promise, founder } => {
                 settled.cluster = promise.cluster;
                 settled.promise = Some(promise);
@@ -186,7 +189,7 @@ impl NodeEntry {
                 settled.met = peers;
             }
         }
-        Ok((settled, Proof::Held(held)))
+        Ok((settled, Proof::Authority(authority)))
     }
 
     /// Takes the cluster from the node's certificate, so there is no need to search.
@@ -235,13 +238,13 @@ impl NodeEntry {
 
     async fn seek_cluster(
         &self,
-        held: &HeldAuthority,
+        authority: &LocalAuthority,
         node: NodeId,
         boot: BootEpoch,
         store: Arc<dyn Backend>,
         standing: FormationStanding,
     ) -> Result<Found, NodeError> {
-        let credentials = held.credentials(&CertificateIdentity::joiner(node))?;
+        let credentials = authority.credentials(&CertificateIdentity::joiner(node))?;
         let seeker = Arc::new(Formats::allowing(self.config.format_max));
         let transport = self.listen(&credentials, boot, seeker).await?;
         let seek = Seek {
@@ -254,8 +257,10 @@ impl NodeEntry {
             seed: None,
             waiting: self.waiting.clone(),
         };
-        let beside =
-            join(self.clocks.log_changes(None), held.look_after(credentials, self.stop.clone()));
+        let beside = join(
+            self.clocks.log_changes(None),
+            authority.look_after(credentials, self.stop.clone()),
+        );
         let found = tokio::select! {
             found = seek.run(self.stop.clone()) => found,
             _ = beside => unreachable!("the clocks are watched for as long as that takes"),
@@ -303,9 +308,9 @@ impl NodeEntry {
             proof.look_after(own, peers, (data_dir.clone(), self.candidates.clone()), stop.clone());
         tasks.push(tokio::spawn(vital("the renewal of the certificate", renewal)));
         // Only Raft may hold the store now. Stopping the member waits until the store is closed.
-        let held = store;
-        let store = held.failure();
-        drop(held);
+        let backend = store;
+        let store = backend.failure();
+        drop(backend);
         let told = standings.told();
         let member = ClusterMember {
             me,

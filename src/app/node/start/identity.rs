@@ -39,14 +39,14 @@ pub(super) enum Trust {
 #[derive(Debug)]
 pub(super) enum Proof {
     /// It has the CA's key, and issues its own certificates.
-    Held(HeldAuthority),
+    Authority(LocalAuthority),
     /// It was given a certificate by a member.
     Given(Box<StoredCertificate>),
 }
 
 /// The certificate authority of this node's cluster, with its key.
 #[derive(Clone, Debug)]
-pub(super) struct HeldAuthority {
+pub(super) struct LocalAuthority {
     directory: PathBuf,
     authority: Arc<CertificateAuthority>,
 }
@@ -68,9 +68,9 @@ impl Trust {
     ) -> Result<Self, NodeError> {
         let own = config.data_dir.join(OWN);
         match &config.ca_dir {
-            Some(directory) => return HeldAuthority::load(directory).map(Self::held),
+            Some(directory) => return LocalAuthority::load(directory).map(Self::with_authority),
             None if CertificateAuthority::is_in(&own) => {
-                return HeldAuthority::load(&own).map(Self::held);
+                return LocalAuthority::load(&own).map(Self::with_authority);
             }
             None => {}
         }
@@ -86,13 +86,15 @@ impl Trust {
             (_, Some(path)) => Ok(Self::Invited(Box::new(token(path)?))),
             (Some(Err(useless)), None) => Err(useless),
             // Other nodes may rely on the existing CA, so it is not replaced. The error names the missing file.
-            (None, None) if own.exists() && !new => HeldAuthority::load(&own).map(Self::held),
-            (None, None) => HeldAuthority::make(&own).map(Self::held),
+            (None, None) if own.exists() && !new => {
+                LocalAuthority::load(&own).map(Self::with_authority)
+            }
+            (None, None) => LocalAuthority::make(&own).map(Self::with_authority),
         }
     }
 
-    const fn held(held: HeldAuthority) -> Self {
-        Self::Proof(Proof::Held(held))
+    const fn with_authority(authority: LocalAuthority) -> Self {
+        Self::Proof(Proof::Authority(authority))
     }
 }
 
@@ -100,7 +102,7 @@ impl Proof {
     /// The directory of the CA, if this node has its key. The files may be replaced while the node runs.
     pub(in crate::app::node) fn directory(&self) -> Option<PathBuf> {
         match self {
-            Self::Held(held) => Some(held.directory.clone()),
+            Self::Authority(authority) => Some(authority.directory.clone()),
             Self::Given(_) => None,
         }
     }
@@ -111,7 +113,7 @@ impl Proof {
         identity: &CertificateIdentity,
     ) -> Result<Arc<Credentials>, NodeError> {
         match self {
-            Self::Held(held) => held.credentials(identity),
+            Self::Authority(authority) => authority.credentials(identity),
             Self::Given(kept) => kept.credentials().map_err(|source| NodeError::Leaf { source }),
         }
     }
@@ -126,7 +128,7 @@ impl Proof {
         stop: CancellationToken,
     ) {
         match self {
-            Self::Held(held) => held.look_after(credentials, stop).await,
+            Self::Authority(authority) => authority.look_after(credentials, stop).await,
             Self::Given(kept) => {
                 let mut renewer = CertificateRenewer::new(transport, credentials, *kept, data_dir);
                 renewer.candidates = Some(candidates);
@@ -136,7 +138,7 @@ impl Proof {
     }
 }
 
-impl HeldAuthority {
+impl LocalAuthority {
     fn load(directory: &Path) -> Result<Self, NodeError> {
         let authority = CertificateAuthority::load(directory, UnixMillis::now());
         let authority = authority.map_err(|source| failed(directory, source))?;

@@ -96,8 +96,8 @@ struct LocalShards {
 impl Residents for LocalShards {
     fn runs(&self, shard: ShardId) -> Option<Epoch> {
         let epoch = self.registry.epoch(shard)?;
-        let held = self.states.borrow().shards().get(&shard)?.assignment()?;
-        ((held.node, held.epoch) == (self.me, epoch) && self.lease.holds()).then_some(epoch)
+        let assigned = self.states.borrow().shards().get(&shard)?.assignment()?;
+        ((assigned.node, assigned.epoch) == (self.me, epoch) && self.lease.holds()).then_some(epoch)
     }
 
     fn has_quorum(&self) -> bool {

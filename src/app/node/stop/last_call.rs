@@ -29,7 +29,7 @@ impl LastCall {
     }
 
     /// Keeps the ports open until the result is dropped.
-    pub(crate) fn hold(&self) -> TaskTrackerToken {
+    pub(crate) fn keep_ports_open(&self) -> TaskTrackerToken {
         self.holders.token()
     }
 

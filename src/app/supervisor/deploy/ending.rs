@@ -34,7 +34,7 @@ impl Supervision {
         let delay = self.delay_without_successor();
         if let Some(old) = &mut self.running {
             let _lent = if has_rival { old.finish_lent_events().await } else { None };
-            let _held = finish_commands(old, delay).await;
+            let _stopped = finish_commands(old, delay).await;
             old.end(Signal::TERM).await;
         }
         self.running = None;
@@ -64,7 +64,7 @@ impl Supervision {
         let delay = self.delay_without_successor();
         let finish = async |process: &mut StartedProcess| {
             let _lent = if is_deploying { process.finish_lent_events().await } else { None };
-            let _held = finish_commands(process, delay).await;
+            let _stopped = finish_commands(process, delay).await;
             process.end(received.unwrap_or(Signal::TERM)).await;
         };
         join_all(self.running.iter_mut().chain(&mut self.other).map(finish)).await;
@@ -91,7 +91,7 @@ impl Supervision {
 /// Ends a process that has not passed its trial.
 async fn discard(place: &mut Option<StartedProcess>, works: bool) {
     if let Some(process) = place {
-        let _held = process.finish_lent_events().await;
+        let _stopped = process.finish_lent_events().await;
         if works { stop(process).await } else { process.end(Signal::TERM).await }
     }
     *place = None;
@@ -100,6 +100,6 @@ async fn discard(place: &mut Option<StartedProcess>, works: bool) {
 /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
 async fn stop(process: &mut StartedProcess) {
     process.bar = process.claims.bar();
-    let _held = process.claims.hold_events().await;
+    let _stopped = process.claims.stop_events().await;
     process.end(Signal::TERM).await;
 }

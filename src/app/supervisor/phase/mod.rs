@@ -155,7 +155,7 @@ pub(super) enum Ending {
     Old,
     /// The old process, which the new one has displaced for good. It has events only if the new one has ended.
     Replaced,
-    /// The new process. One that `works` would get events while it cleans up, so those are held.
+    /// The new process. One that `works` would get events while it cleans up, so those are stopped.
     New {
         works: bool,
     },

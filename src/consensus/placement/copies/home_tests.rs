@@ -260,7 +260,7 @@ fn a_plan_from_before_the_home_was_set_is_stale() {
 fn an_upgrade_makes_the_node_of_a_running_copy_its_home_unless_the_bot_may_move() {
     for (keeps_copies, after_a_loss) in [(true, 1), (false, 2)] {
         let mut rig = Rig::new(0, false);
-        rig.hosts.hold_file(1, "coins.json", true);
+        rig.hosts.note_data_file(1, "coins.json", true);
 
         rig.upgrade(keeps_copies);
         rig.hosts.lose(1);
@@ -278,7 +278,7 @@ fn an_upgrade_leaves_a_stopped_bot_without_a_copy_with_its_data_or_else_waiting(
         rig.stop_bot();
         rig.hosts.boot(1);
         assert_eq!(rig.wait(10), NOWHERE);
-        rig.hosts.hold_file(3, "coins.json", has_data);
+        rig.hosts.note_data_file(3, "coins.json", has_data);
 
         rig.upgrade(true);
         rig.start_bot();
@@ -294,8 +294,8 @@ fn format_13_calls_a_move_off_when_data_is_seen() {
     assert_eq!(rig.plan(), [1, 2]);
     rig.obey();
 
-    rig.hosts.hold_file(2, "coins.json", true);
-    rig.hosts.hold_file(1, "coins.json", true);
+    rig.hosts.note_data_file(2, "coins.json", true);
+    rig.hosts.note_data_file(1, "coins.json", true);
 
     assert_eq!(rig.settle(), [1]);
 }
@@ -303,7 +303,7 @@ fn format_13_calls_a_move_off_when_data_is_seen() {
 #[test]
 fn format_13_starts_the_bot_elsewhere_on_request_and_format_14_refuses_its_commands() {
     let mut rig = Rig::new(0, false);
-    rig.hosts.hold_file(1, "coins.json", true);
+    rig.hosts.note_data_file(1, "coins.json", true);
     rig.hosts.lose(1);
     assert_eq!(rig.wait(60), [1]);
 

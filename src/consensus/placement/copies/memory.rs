@@ -255,7 +255,7 @@ impl HostMemory {
 }
 
 fn claims_of<'a>(state: &'a State, copy: &'a BotCopy) -> impl Iterator<Item = &'a Claim> {
-    let there = state.claims().held().filter(|it| it.node == copy.node);
+    let there = state.claims().granted().filter(|it| it.node == copy.node);
     there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| &**it)
 }
 
@@ -268,8 +268,10 @@ fn digest<'a>(claims: impl IntoIterator<Item = &'a Claim>) -> u64 {
 /// Whether the copy's node is lost, or its process waits for its claim or its guilds.
 fn is_kept_waiting(state: &State, copy: &BotCopy) -> bool {
     let is_own = |node, bot_shard| node == copy.node && copy.overlaps(Some(bot_shard));
-    let mut loading =
-        state.claims().held().filter(|it| it.status == ClaimStatus::Connected && !it.is_resumable);
+    let mut loading = state
+        .claims()
+        .granted()
+        .filter(|it| it.status == ClaimStatus::Connected && !it.is_resumable);
     !state.is_host(copy.node)
         || loading.any(|it| is_own(it.node, it.process.bot_shard))
         || state.claims().waiting().iter().any(|it| is_own(it.node, it.process.bot_shard))

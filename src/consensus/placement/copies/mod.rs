@@ -206,8 +206,8 @@ impl<'a> CopyPlan<'a> {
             None
         } else if new.reason == StartReason::Missing {
             // The old copy was late, and the first to get ready stays. A deploy would wait for that.
-            let holds_up_deploy = self.state.copies().deploying() == Some(old_id);
-            if old.report.is_ready { Some(new_id) } else { holds_up_deploy.then_some(old_id) }
+            let delays_deploy = self.state.copies().deploying() == Some(old_id);
+            if old.report.is_ready { Some(new_id) } else { delays_deploy.then_some(old_id) }
         } else if self.has_claim(old) || self.state.is_displaced(old) {
             // The old copy may have ended or hung while its node was lost.
             let is_back = old.report.is_ready && !self.memory.has_just_returned(old.node);
@@ -349,7 +349,7 @@ impl<'a> CopyPlan<'a> {
     }
 
     fn claims_of(&self, copy: &BotCopy) -> impl Iterator<Item = ClaimStatus> {
-        let there = self.state.claims().held().filter(|claim| claim.node == copy.node);
+        let there = self.state.claims().granted().filter(|claim| claim.node == copy.node);
         there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| it.status)
     }
 }

@@ -78,7 +78,7 @@ fn a_host_that_fails_with_the_fix_too_is_avoided_again() {
 fn copies_with_data_stay_after_a_fix() {
     let mut rig = uneven();
     for node in 2..=3 {
-        rig.hosts.hold_file(node, "coins.json", true);
+        rig.hosts.note_data_file(node, "coins.json", true);
     }
 
     deploy(&mut rig, None);

@@ -111,7 +111,7 @@ impl Rig {
         let restarts = copy.report.restarts + u32::from(!is_ready);
         let report = CopyReport { is_ready, restarts, ..CopyReport::default() };
         self.hosts.change(CopyCommand::Report(*id, report));
-        for ticket in self.hosts.0.claims().held().map(|it| it.ticket).collect::<Vec<_>>() {
+        for ticket in self.hosts.0.claims().granted().map(|it| it.ticket).collect::<Vec<_>>() {
             self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
         }
     }
@@ -128,7 +128,7 @@ impl Rig {
     }
 
     fn end_claim(&mut self) {
-        let ticket = self.hosts.0.claims().held().next().unwrap().ticket;
+        let ticket = self.hosts.0.claims().granted().next().unwrap().ticket;
         self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
     }
 
@@ -247,7 +247,7 @@ fn a_successor_goes_on_until_the_copy_of_a_node_that_was_long_lost_is_connected_
         rig.bring_back(1);
         assert_eq!(rig.plan(), [1, 2]);
         if !is_connected {
-            let ticket = rig.hosts.0.claims().held().next().unwrap().ticket;
+            let ticket = rig.hosts.0.claims().granted().next().unwrap().ticket;
             rig.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::Broken)));
         }
 
@@ -335,7 +335,7 @@ fn a_successor_serves_during_its_trial_once_it_has_its_guilds() {
     rig.take_claim(NodeId(2), BotShard::ONLY);
     assert!(!serves(&rig.hosts));
 
-    let ticket = rig.hosts.0.claims().held().next().unwrap().ticket;
+    let ticket = rig.hosts.0.claims().granted().next().unwrap().ticket;
     rig.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::Resumable)));
 
     assert!(serves(&rig.hosts));

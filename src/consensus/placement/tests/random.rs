@@ -53,8 +53,8 @@ fn any_world() -> impl Strategy<Value = World> {
 fn healthy(world: &World) -> BTreeMap<ShardId, Epoch> {
     let takes = |node: &NodeId| world.state.nodes()[node].takes_shards();
     let shards = world.state.shards().iter().filter_map(|(id, shard)| {
-        let held = shard.assignment().filter(|held| takes(&held.node))?;
-        Some((*id, held.epoch))
+        let assigned = shard.assignment().filter(|assigned| takes(&assigned.node))?;
+        Some((*id, assigned.epoch))
     });
     shards.collect()
 }
@@ -120,9 +120,9 @@ proptest! {
 
         let mut planned = BTreeSet::new();
         for step in moves {
-            let held = world.state.shards()[&step.shard].assignment();
-            prop_assert_eq!(held.map(|held| held.epoch), step.from);
-            prop_assert!(held.is_some_and(|held| held.node != step.to));
+            let assigned = world.state.shards()[&step.shard].assignment();
+            prop_assert_eq!(assigned.map(|assigned| assigned.epoch), step.from);
+            prop_assert!(assigned.is_some_and(|assigned| assigned.node != step.to));
             prop_assert!(world.state.nodes()[&step.to].takes_shards());
             prop_assert!(planned.insert(step.shard), "one reason for a shard");
         }

@@ -183,7 +183,7 @@ fn user_outcomes() -> Vec<KvOutcome> {
         KvOutcome::Changed { revision: 300 },
         KvOutcome::Unchanged,
         KvOutcome::Number { revision: 300, value: -1 },
-        KvOutcome::Held { token: 300 },
+        KvOutcome::Locked { token: 300 },
     ];
     own.into_iter().chain(refused.map(KvOutcome::Refused)).collect()
 }

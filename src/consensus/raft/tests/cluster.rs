@@ -11,9 +11,9 @@ use crate::store::StoreWrite;
 
 /// A copy of the store, as if its data directory were copied now.
 fn copy(memory: &MemoryStore) -> MemoryStore {
-    let (copy, held) = (MemoryStore::default(), memory.recovered());
-    let votes = held.vote.into_iter().map(StoreWrite::Vote);
-    for write in votes.chain([StoreWrite::Append(held.records)]) {
+    let (copy, stored) = (MemoryStore::default(), memory.recovered());
+    let votes = stored.vote.into_iter().map(StoreWrite::Vote);
+    for write in votes.chain([StoreWrite::Append(stored.records)]) {
         copy.submit(write, Box::new(|_| ()));
     }
     copy

@@ -15,23 +15,25 @@ use crate::store::LogPosition;
 /// How long an answer gets to come too early.
 const TOO_EARLY_WITHIN: Duration = Duration::from_millis(500);
 
-async fn start_held(path: &Path) -> (RaftHandle, &'static Hold) {
-    let hold = Hold::leak();
-    let options =
-        store::StoreOptions { barrier: Barrier::Held(hold), ..store::StoreOptions::default() };
+async fn start_blockable(path: &Path) -> (RaftHandle, &'static BarrierBlocker) {
+    let blocker = BarrierBlocker::leak();
+    let options = store::StoreOptions {
+        barrier: Barrier::Blockable(blocker),
+        ..store::StoreOptions::default()
+    };
     let OpenStore { store, identity, recovered, .. } = store::open(path, &options).unwrap();
-    (start(identity.node, Arc::new(store), recovered).await, hold)
+    (start(identity.node, Arc::new(store), recovered).await, blocker)
 }
 
 #[tokio::test]
 async fn a_cluster_counts_as_formed_only_once_its_first_entry_is_durable() {
     let top = tempfile::tempdir().unwrap();
-    let (handle, hold) = start_held(top.path()).await;
-    hold.hold();
+    let (handle, blocker) = start_blockable(top.path()).await;
+    blocker.block();
 
     let mut formed = pin!(handle.form([handle.id()]));
     let early = timeout(TOO_EARLY_WITHIN, &mut formed).await;
-    hold.release();
+    blocker.release();
 
     assert!(early.is_err(), "{early:?}");
     timeout(PATIENCE, formed).await.unwrap().unwrap();
@@ -40,7 +42,7 @@ async fn a_cluster_counts_as_formed_only_once_its_first_entry_is_durable() {
 #[tokio::test]
 async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
     let top = tempfile::tempdir().unwrap();
-    let (handle, hold) = start_held(top.path()).await;
+    let (handle, blocker) = start_blockable(top.path()).await;
     let (vote, at) =
         (Vote::new_committed(1, NodeId(2)), |index| log_id(LogPosition { term: 1, index }));
     let append = |index: u64| AppendEntriesRequest {
@@ -50,7 +52,7 @@ async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
         leader_commit: Some(at(index)),
     };
     handle.raft().append_entries(append(0)).await.unwrap().unwrap();
-    hold.hold();
+    blocker.block();
     let (raft, second) = (handle.raft().clone(), append(1));
     tokio::spawn(async move { raft.append_entries(second).await });
     let waiting = handle.raft().wait(Some(PATIENCE));
@@ -60,7 +62,7 @@ async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
     let state = SnapshotState::Received(encode_state(&State::default()), Arc::default());
     let mut installed = pin!(handle.install_snapshot(vote, meta, state));
     let early = timeout(TOO_EARLY_WITHIN, &mut installed).await;
-    hold.release();
+    blocker.release();
 
     assert!(early.is_err(), "{early:?}");
     assert_eq!(timeout(PATIENCE, installed).await.unwrap().unwrap().vote, vote);

@@ -27,7 +27,9 @@ use crate::{
         Command, Outcome,
         kv::{self, KvBatch, KvOperation},
     },
-    store::{self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError},
+    store::{
+        self, Backend, Barrier, BarrierBlocker, MemoryStore, OpenStore, Recovered, WriteError,
+    },
 };
 use apolo_base::model::{BootEpoch, ClusterId, LogIndex, NodeId};
 
@@ -277,18 +279,20 @@ async fn a_log_of_long_entries_is_cut_by_a_snapshot_before_it_has_many() {
 #[tokio::test]
 async fn a_stalled_disk_commits_nothing_and_raft_goes_on_afterwards() {
     let top = tempfile::tempdir().unwrap();
-    let hold = Hold::leak();
-    let options =
-        store::StoreOptions { barrier: Barrier::Held(hold), ..store::StoreOptions::default() };
+    let blocker = BarrierBlocker::leak();
+    let options = store::StoreOptions {
+        barrier: Barrier::Blockable(blocker),
+        ..store::StoreOptions::default()
+    };
     let OpenStore { store, identity, recovered, .. } = store::open(top.path(), &options).unwrap();
     let handle = start(identity.node, Arc::new(store), recovered).await;
     form(&handle).await;
 
-    hold.hold();
+    blocker.block();
     // The proposal times out after 5 s, because the disk does not answer for that long.
     let stalled = handle.propose(start_node(7)).await;
     let during = (handle.states().borrow().nodes().clone(), handle.write_under_way());
-    hold.release();
+    blocker.release();
 
     assert!(matches!(stalled, Err(ProposeError::Unknown { .. })), "{stalled:?}");
     assert!(during.0.is_empty(), "{:?}", during.0);

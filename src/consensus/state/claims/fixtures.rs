@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     pub(super) fn holders(&self) -> Vec<u64> {
-        self.0.claims().held().map(|claim| claim.ticket.0).collect()
+        self.0.claims().granted().map(|claim| claim.ticket.0).collect()
     }
 
     pub(super) fn claim(&self, ticket: u64) -> &Claim {

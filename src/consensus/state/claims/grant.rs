@@ -36,10 +36,10 @@ impl Claims {
                 ClaimRequest::Takeover => self.rivals(wanted).all(|claim| !claim.is_at_its_node()),
                 ClaimRequest::Fallback | ClaimRequest::Spare => {
                     let lowest = lowest_waits.get(&waiter.process.address);
-                    let is_held_back = lowest.is_some_and(|lowest| *lowest < wanted.index);
+                    let waits_for_lower = lowest.is_some_and(|lowest| *lowest < wanted.index);
                     let is_own =
                         |claim: &Claim| !claim.is_at_its_node() && claim.is_of(&waiter.process);
-                    (!is_held_back || admitted == Some(waiter.ticket))
+                    (!waits_for_lower || admitted == Some(waiter.ticket))
                         && self.rivals(wanted).all(is_own)
                 }
             };
@@ -57,7 +57,7 @@ impl Claims {
     pub fn rivals(&self, wanted: BotShard) -> impl Iterator<Item = &Claim> {
         let same = wanted.index..=wanted.index;
         let indexes = if self.total == Some(wanted.total) { same } else { 0..=u32::MAX };
-        self.held.range(indexes).map(|(_, claim)| &**claim)
+        self.granted.range(indexes).map(|(_, claim)| &**claim)
     }
 
     /// Whether a RESUME can succeed now. If it never can, its wait ends.
@@ -81,7 +81,7 @@ impl Claims {
         if let Some(former) =
             self.total.replace(bot_shard.total).filter(|it| *it != bot_shard.total)
         {
-            self.held.clear();
+            self.granted.clear();
             let is_displaced = |it: &Arc<Waiter>| {
                 it.request == ClaimRequest::Fallback && it.process.bot_shard.total == former
             };
@@ -89,7 +89,7 @@ impl Claims {
                 self.pauses.insert(TakeoverPause::FormerTotal(former));
             }
         }
-        let before = self.held.remove(&bot_shard.index);
+        let before = self.granted.remove(&bot_shard.index);
         let own =
             before.filter(|it| matches!(request, ClaimRequest::Resume(_)) || it.is_of(&process));
         let origin = match (request, &own) {
@@ -118,7 +118,7 @@ impl Claims {
             shares_address: own.as_ref().is_some_and(|own| own.shares_address),
             calls: own.map_or_else(BTreeSet::new, |own| own.calls.clone()),
         };
-        self.held.insert(bot_shard.index, Arc::new(claim));
+        self.granted.insert(bot_shard.index, Arc::new(claim));
     }
 }
 

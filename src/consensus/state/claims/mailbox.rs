@@ -21,7 +21,7 @@ impl State {
     /// Where the messages for a bot shard go now, with the epoch of its claim. A process gets none until it has all its
     /// guilds, because its answers would be wrong.
     pub fn mailbox(&self, index: u32) -> Option<(&Mailbox, Epoch)> {
-        let (claim, mailbox) = (self.claims.held.get(&index)?, self.mailboxes.get(&index)?);
+        let (claim, mailbox) = (self.claims.granted.get(&index)?, self.mailboxes.get(&index)?);
         let is_present = self.nodes.get(&mailbox.node)?.presence == NodePresence::Present;
         let is_open = claim.is_resumable && claim.process.session == mailbox.session;
         (is_present && is_open).then_some((mailbox, claim.epoch))
@@ -42,7 +42,7 @@ impl State {
     pub(super) fn open_mailboxes(&mut self, opened: Vec<(u32, Mailbox)>) -> Outcome {
         let mut outcome = Outcome::Stale;
         for (index, new) in opened {
-            let claim = self.claims.held.get(&index);
+            let claim = self.claims.granted.get(&index);
             let has_claim = claim.is_some_and(|claim| claim.process.session == new.session);
             let old = self.mailboxes.get(&index).filter(|old| old.session == new.session);
             let is_latest = old.is_none_or(|old| old.connection <= new.connection);

@@ -53,7 +53,7 @@ const CALLS_MAX: usize = 16_384;
 pub struct Claims {
     /// The number of bot shards. `None` unless the bot uses the cluster's gateway.
     total: Option<ShardTotal>,
-    held: BTreeMap<u32, Arc<Claim>>,
+    granted: BTreeMap<u32, Arc<Claim>>,
     /// In the order of their arrival.
     waiting: Vec<Arc<Waiter>>,
     /// Displaced processes without a connection, the latest last. If one resumes, it waits as a fallback again.
@@ -102,8 +102,8 @@ impl Claims {
     }
 
     /// All claims, in the order of their bot shards.
-    pub fn held(&self) -> impl Iterator<Item = &Arc<Claim>> {
-        self.held.values()
+    pub fn granted(&self) -> impl Iterator<Item = &Arc<Claim>> {
+        self.granted.values()
     }
 
     /// The claim on a bot shard.
@@ -112,13 +112,13 @@ impl Claims {
         if self.total != Some(bot_shard.total) {
             return None;
         }
-        self.held.get(&bot_shard.index)
+        self.granted.get(&bot_shard.index)
     }
 
     /// The claim with this ticket.
     #[must_use]
     pub fn with_ticket(&self, ticket: Ticket) -> Option<&Arc<Claim>> {
-        self.held.values().find(|claim| claim.ticket == ticket)
+        self.granted.values().find(|claim| claim.ticket == ticket)
     }
 
     /// The waiting processes, in the order of their arrival.
@@ -136,7 +136,7 @@ impl Claims {
     /// Whether no process has a claim or waits for one.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.waiting.is_empty()
+        self.granted.is_empty() && self.waiting.is_empty()
     }
 
     /// The reasons why new processes can't take over.
@@ -202,7 +202,7 @@ impl Claims {
         if let Some(earlier) = self.waiting.iter().find(|it| is_it(&it.process)) {
             self.end(earlier.ticket);
         }
-        let (process, request) = if let Some(claim) = self.held().find(|it| is_it(&it.process)) {
+        let (process, request) = if let Some(claim) = self.granted().find(|it| is_it(&it.process)) {
             (claim.process.clone(), ClaimRequest::Resume(sequence))
         } else if let Some(at) = self.displaced.iter().position(|it| is_it(it))
             && let Some(process) = self.displaced.remove(at)
@@ -215,7 +215,7 @@ impl Claims {
     }
 
     fn change(&mut self, ticket: Ticket, change: ClaimChange) -> Outcome {
-        let claim = self.held.values_mut().find(|it| it.ticket == ticket && it.is_at_its_node());
+        let claim = self.granted.values_mut().find(|it| it.ticket == ticket && it.is_at_its_node());
         let Some(claim) = claim.map(Arc::make_mut) else { return Outcome::Stale };
         match change {
             ClaimChange::Resumable => claim.is_resumable = true,
@@ -232,7 +232,7 @@ impl Claims {
             }
             ClaimChange::HandOver => {
                 let (node, process) = (claim.node, claim.process.clone());
-                self.held.remove(&process.bot_shard.index);
+                self.granted.remove(&process.bot_shard.index);
                 // Without room to wait, the process is told to identify again.
                 self.wait(Waiter { ticket, node, process, request: ClaimRequest::Fallback });
             }
@@ -241,10 +241,10 @@ impl Claims {
     }
 
     fn end(&mut self, ticket: Ticket) -> Outcome {
-        let before = self.held.len() + self.waiting.len();
-        self.held.retain(|_, claim| claim.ticket != ticket);
+        let before = self.granted.len() + self.waiting.len();
+        self.granted.retain(|_, claim| claim.ticket != ticket);
         self.end_waits(|waiter| waiter.ticket == ticket);
-        if self.held.len() + self.waiting.len() < before {
+        if self.granted.len() + self.waiting.len() < before {
             Outcome::Applied
         } else {
             Outcome::Stale
@@ -332,7 +332,8 @@ impl State {
         let epoch = Epoch { generation: self.generation, index: self.applied };
         let claims = self.claims_mut();
         claims.end_waits(|waiter| waiter.node == node);
-        for claim in claims.held.values_mut().filter(|it| it.node == node && it.is_at_its_node()) {
+        for claim in claims.granted.values_mut().filter(|it| it.node == node && it.is_at_its_node())
+        {
             Arc::make_mut(claim).status = ClaimStatus::Lost;
         }
         claims.grant(epoch, None);
@@ -342,8 +343,8 @@ impl State {
     /// written to their processes, and ends the claims whose connections it no longer has.
     pub(super) fn return_connections(&mut self, node: NodeId) {
         let returns = |it: &Claim| it.node == node && it.status == ClaimStatus::Lost;
-        if !earlier::keeps_claims_lost(self.format) && self.claims.held().any(|it| returns(it)) {
-            for claim in self.claims_mut().held.values_mut().filter(|it| returns(it)) {
+        if !earlier::keeps_claims_lost(self.format) && self.claims.granted().any(|it| returns(it)) {
+            for claim in self.claims_mut().granted.values_mut().filter(|it| returns(it)) {
                 Arc::make_mut(claim).status = ClaimStatus::Connected;
             }
         }

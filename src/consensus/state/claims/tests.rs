@@ -110,7 +110,7 @@ fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
         cluster.identify_from(3, (2, "10.0.0.1"), (0, 1), ClaimRequest::Spare);
 
         assert_eq!(cluster.holders(), [if is_shared { 1 } else { 3 }]);
-        assert_eq!(cluster.0.claims().held().map(|claim| claim.calls.len()).sum::<usize>(), 1);
+        assert_eq!(cluster.0.claims().granted().map(|claim| claim.calls.len()).sum::<usize>(), 1);
     }
 }
 
@@ -243,12 +243,12 @@ proptest! {
             }
 
             let claims = cluster.0.claims();
-            for claim in before.held().filter(|claim| claim.is_at_its_node()) {
+            for claim in before.granted().filter(|claim| claim.is_at_its_node()) {
                 let has_let_go = kind >= 5 && claim.ticket.0 == ticket;
                 let now = claims.of(claim.process.bot_shard).map(|now| now.epoch);
                 prop_assert!(has_let_go || now == Some(claim.epoch));
             }
-            prop_assert!(claims.held().all(|it| Some(it.process.bot_shard.total) == claims.total()));
+            prop_assert!(claims.granted().all(|it| Some(it.process.bot_shard.total) == claims.total()));
         }
     }
 }

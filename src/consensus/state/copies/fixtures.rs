@@ -74,8 +74,8 @@ impl Hosts {
         self.change(CopyCommand::Home(self.0.choice_of(NodeId(node), bot_shard)))
     }
 
-    /// A node of version 0.7.0 has seen that the bot holds this file.
-    pub fn hold_file(&mut self, node: u64, path: &str, stays: bool) -> Outcome {
+    /// A node of version 0.7.0 has seen that the bot reads and replaces this file.
+    pub fn note_data_file(&mut self, node: u64, path: &str, stays: bool) -> Outcome {
         let files = vec![DataFile { path: path.to_owned(), kind: DataKind::Held }];
         let data = HostData { handover: self.0.handover(), files, stays, stops_first: true };
         let boot = self.0.nodes()[&NodeId(node)].boot;

@@ -287,8 +287,8 @@ fn the_commands_and_the_state_of_version_13_keep_their_bytes() {
 fn in_format_13_a_host_reports_that_its_copy_stays_and_keeps_the_listed_files() {
     let mut hosts = Hosts::new(0, false);
     hosts.start_on(1);
-    hosts.hold_file(1, "coins.json", false);
-    hosts.hold_file(3, "coins.json", true);
+    hosts.note_data_file(1, "coins.json", false);
+    hosts.note_data_file(3, "coins.json", true);
 
     hosts.offer_to_keep(1, 0, true);
     hosts.offer_to_keep(2, 0, true);

@@ -94,12 +94,12 @@ impl JobsState {
                 self.keep_or(before, added).map(JobOutcome::Added)
             }
             JobStep::End { job, run, how, jobs, writes } => {
-                let Some(held) = self.current(job, run).cloned() else {
+                let Some(current) = self.current(job, run).cloned() else {
                     return Ok(JobOutcome::Late);
                 };
                 let before = (jobs.len() + writes.len() > 0).then(|| self.clone());
                 // First the end: its room and its key are free for what comes with it.
-                self.end(job, held, how, now);
+                self.end(job, current, how, now);
                 let added = self.add(jobs, writes, cluster, now);
                 self.keep_or(before, added).map(|_| JobOutcome::Ended)
             }

@@ -76,13 +76,13 @@ impl KvState {
             KvOperation::RemoveMember { path, member } => self.remove_member(path, member),
             KvOperation::Acquire { path, holder, ttl_ms } => self.acquire(path, holder, ttl_ms),
             KvOperation::Renew { path, token, ttl_ms } => {
-                let entry = self.held(&path, token)?.clone();
+                let entry = self.lock_with_token(&path, token)?.clone();
                 let expires_at = self.end(Some(ttl_ms))?;
                 self.table.place(path, KeyEntry { expires_at, ..entry });
-                Ok(KvOutcome::Held { token })
+                Ok(KvOutcome::Locked { token })
             }
             KvOperation::Release { path, token } => {
-                self.held(&path, token)?;
+                self.lock_with_token(&path, token)?;
                 Ok(self.remove(&path, KeyChange::Released))
             }
         }
@@ -160,7 +160,7 @@ impl KvState {
         let Some(entry) = self.of_kind(&path, ValueKind::Lock)?.cloned() else {
             let value = Value::Lock { holder: Arc::clone(&holder) };
             let token = self.write(path, value, expires_at, KeyChange::Acquired(holder))?;
-            return Ok(KvOutcome::Held { token });
+            return Ok(KvOutcome::Locked { token });
         };
         if let Value::Lock { holder: other } = &entry.value
             && *other != holder
@@ -171,11 +171,11 @@ impl KvState {
         }
         let token = entry.created;
         self.table.place(path, KeyEntry { expires_at, ..entry });
-        Ok(KvOutcome::Held { token })
+        Ok(KvOutcome::Locked { token })
     }
 
     /// The lock, if it is held with this token.
-    fn held(&self, path: &KeyPath, token: u64) -> Result<&KeyEntry, KvRefusal> {
+    fn lock_with_token(&self, path: &KeyPath, token: u64) -> Result<&KeyEntry, KvRefusal> {
         let entry = self.of_kind(path, ValueKind::Lock)?;
         entry.filter(|entry| entry.created == token).ok_or(KvRefusal::NotHeld { token })
     }

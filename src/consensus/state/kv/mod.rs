@@ -141,7 +141,7 @@ impl KvState {
 
     /// The approximate size of all data when it is encoded, in bytes. This includes the data of an unfinished restore.
     #[must_use]
-    pub fn held_bytes(&self) -> u64 {
+    pub fn stored_bytes(&self) -> u64 {
         self.bytes() + self.restoring.bytes()
     }
 

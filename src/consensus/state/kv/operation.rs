@@ -146,7 +146,7 @@ pub enum KvOutcome {
         value: i64,
     },
     /// The holder has the lock.
-    Held {
+    Locked {
         /// The token of the lock. It is higher than all earlier ones.
         token: u64,
     },
@@ -246,7 +246,7 @@ impl KvOutcome {
     pub const fn revision(&self) -> Option<u64> {
         match self {
             Self::Changed { revision } | Self::Number { revision, .. } => Some(*revision),
-            Self::Unchanged | Self::Held { .. } | Self::Refused(_) => None,
+            Self::Unchanged | Self::Locked { .. } | Self::Refused(_) => None,
         }
     }
 }

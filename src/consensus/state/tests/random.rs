@@ -171,16 +171,16 @@ fn may_change_hands(
     after: Option<Assignment>,
 ) -> bool {
     let next = after.map(|next| next.node);
-    let Some(held) = before else {
+    let Some(assigned) = before else {
         return matches!(command, Command::Assign(moves)
             if moves.iter().any(|step| (step.shard, Some(step.to)) == (shard, next)));
     };
     matches!(command, Command::Release(reports)
-        if reports.iter().any(|report| (report.shard, report.epoch) == (shard, held.epoch)))
+        if reports.iter().any(|report| (report.shard, report.epoch) == (shard, assigned.epoch)))
         || matches!(command, Command::LoseNode { loss, .. }
-            if loss.node == held.node && next != Some(held.node))
+            if loss.node == assigned.node && next != Some(assigned.node))
         || matches!(command, Command::StartNode { node, .. }
-            if held.node == *node && next == Some(*node))
+            if assigned.node == *node && next == Some(*node))
 }
 
 proptest! {
@@ -198,11 +198,11 @@ proptest! {
             let before = log.state.clone();
             log.apply(command.clone());
             for (id, shard) in log.state.shards() {
-                let held = before.shards().get(id).and_then(Shard::assignment);
-                if shard.assignment() == held {
+                let assigned = before.shards().get(id).and_then(Shard::assignment);
+                if shard.assignment() == assigned {
                     continue;
                 }
-                prop_assert!(may_change_hands(&command, *id, held, shard.assignment()), "{command:?}");
+                prop_assert!(may_change_hands(&command, *id, assigned, shard.assignment()), "{command:?}");
                 if let Some(epoch) = shard.epoch() {
                     // The epoch must also increase if the shard had no owner in between.
                     prop_assert!(highest.insert(*id, epoch) < Some(epoch), "{command:?}");
@@ -220,10 +220,10 @@ proptest! {
             aim(&mut command, &log.state);
             log.apply(command);
             for shard in log.state.shards().values() {
-                if let Some(held) = shard.assignment() {
-                    let owner = log.state.nodes().get(&held.node);
+                if let Some(assigned) = shard.assignment() {
+                    let owner = log.state.nodes().get(&assigned.node);
                     prop_assert_eq!(owner.map(|node| node.presence), Some(NodePresence::Present));
-                    prop_assert!(shard.handoff() != Some(held.node));
+                    prop_assert!(shard.handoff() != Some(assigned.node));
                 }
                 if let Some(to) = shard.handoff() {
                     prop_assert!(shard.assignment().is_some());

@@ -3,7 +3,10 @@
 
 use std::{path::Path, sync::mpsc};
 
-use super::{PATIENCE, damage::copy_of, hold::Hold, record, records, snapshot, start, vote, write};
+use super::{
+    PATIENCE, blocker::BarrierBlocker, damage::copy_of, record, records, snapshot, start, vote,
+    write,
+};
 use crate::store::{
     Backend as _, Barrier, DiskStore, LogPosition, Record, Recovered, Repair, StoreOptions,
     StoreWrite, StoredSnapshot,
@@ -16,8 +19,8 @@ fn large(range: std::ops::Range<u64>) -> Vec<Record> {
     range.map(|index| record(1, index, 40_000)).collect()
 }
 
-fn open_with(path: &Path, hold: &'static Hold) -> DiskStore {
-    open(path, &StoreOptions { barrier: Barrier::Held(hold), ..StoreOptions::default() })
+fn open_with(path: &Path, blocker: &'static BarrierBlocker) -> DiskStore {
+    open(path, &StoreOptions { barrier: Barrier::Blockable(blocker), ..StoreOptions::default() })
         .unwrap()
         .store
 }
@@ -29,27 +32,27 @@ fn killed_in(
     snapshot: Option<StoredSnapshot>,
     change: StoreWrite,
 ) -> Vec<Recovered> {
-    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
-    let store = open_with(top.path(), hold);
+    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let store = open_with(top.path(), blocker);
     for done in before {
         write(&store, done.clone()).unwrap();
     }
     if let Some(snapshot) = snapshot {
         store.save_snapshot(&snapshot).unwrap();
     }
-    hold.copy(top.path());
+    blocker.copy(top.path());
     write(&store, change).unwrap();
     // Some changes don't wait for the disk, but the next durable write does.
     write(&store, StoreWrite::Vote(vote(7))).unwrap();
-    let copies = hold.copies();
+    let copies = blocker.copies();
     drop(store);
     assert!(copies.len() > 1, "the change takes several barriers: {}", copies.len());
     let mut found = Vec::new();
     for copy in copies {
         let again = copy_of(copy.path());
-        hold.copy(again.path());
-        drop(open_with(again.path(), hold));
-        let starts = hold.copies();
+        blocker.copy(again.path());
+        drop(open_with(again.path(), blocker));
+        let starts = blocker.copies();
         found.push(start(copy.path()).recovered);
         for killed in starts {
             let recovered = start(killed.path()).recovered;
@@ -61,10 +64,10 @@ fn killed_in(
 
 #[test]
 fn in_a_purge_of_large_entries() {
-    let held = StoreWrite::Append(large(0..60));
+    let stored = StoreWrite::Append(large(0..60));
     let purge = StoreWrite::Purge(LogPosition { term: 1, index: 49 });
 
-    for found in killed_in(&[held], Some(snapshot(49)), purge) {
+    for found in killed_in(&[stored], Some(snapshot(49)), purge) {
         assert_eq!(found.purged.map(|purged| purged.index), Some(49));
         assert_eq!(found.records, large(50..60));
     }
@@ -72,21 +75,21 @@ fn in_a_purge_of_large_entries() {
 
 #[test]
 fn in_a_purge_of_a_log_that_an_installed_snapshot_replaces() {
-    let held = StoreWrite::Append(large(0..60));
+    let stored = StoreWrite::Append(large(0..60));
     let last = LogPosition { term: 2, index: 90 };
     let installed = StoredSnapshot { last: Some(last), ..snapshot(90) };
 
-    for found in killed_in(&[held], Some(installed), StoreWrite::Purge(last)) {
+    for found in killed_in(&[stored], Some(installed), StoreWrite::Purge(last)) {
         assert_eq!((found.purged, found.records), (Some(last), Vec::new()));
     }
 }
 
 #[test]
 fn in_a_truncation_of_large_entries() {
-    let held = StoreWrite::Append(large(0..60));
+    let stored = StoreWrite::Append(large(0..60));
     let truncate = StoreWrite::Truncate(Some(LogPosition { term: 1, index: 3 }));
 
-    let found = killed_in(&[held], None, truncate);
+    let found = killed_in(&[stored], None, truncate);
 
     assert!(found.iter().all(|found| found.records.len() >= 4));
     assert!(found.iter().all(|found| found.records == large(0..60)[..found.records.len()]));
@@ -95,9 +98,9 @@ fn in_a_truncation_of_large_entries() {
 
 #[test]
 fn in_an_append_of_large_entries() {
-    let held = StoreWrite::Append(large(0..3));
+    let stored = StoreWrite::Append(large(0..3));
 
-    let found = killed_in(&[held], None, StoreWrite::Append(large(3..60)));
+    let found = killed_in(&[stored], None, StoreWrite::Append(large(3..60)));
 
     assert!(found.iter().all(|found| found.records.len() >= 3));
     assert!(found.iter().all(|found| found.records == large(0..60)[..found.records.len()]));
@@ -106,14 +109,14 @@ fn in_an_append_of_large_entries() {
 
 #[test]
 fn an_interrupted_purge_is_finished_and_reported() {
-    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
-    let store = open_with(top.path(), hold);
+    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let store = open_with(top.path(), blocker);
     write(&store, StoreWrite::Append(large(0..60))).unwrap();
     store.save_snapshot(&snapshot(49)).unwrap();
-    hold.copy(top.path());
+    blocker.copy(top.path());
     write(&store, StoreWrite::Purge(LogPosition { term: 1, index: 49 })).unwrap();
     write(&store, StoreWrite::Vote(vote(7))).unwrap();
-    let copies = hold.copies();
+    let copies = blocker.copies();
 
     let first = start(copies[0].path());
     let repairs = first.repairs.clone();
@@ -144,18 +147,18 @@ fn between_the_chunks_of_an_entry() {
 
 #[test]
 fn a_commit_does_not_wait_for_the_end_of_a_purge() {
-    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
-    let store = open_with(top.path(), hold);
+    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let store = open_with(top.path(), blocker);
     write(&store, StoreWrite::Append(records(1, 0..2_000))).unwrap();
     store.save_snapshot(&snapshot(1_990)).unwrap();
-    hold.hold();
+    blocker.block();
     store.submit(StoreWrite::Purge(LogPosition { term: 1, index: 1_990 }), Box::new(drop));
-    hold.until_reached();
+    blocker.until_reached();
 
     let ((copied, copy), path) = (mpsc::channel(), top.path().to_owned());
     store
         .submit(StoreWrite::Vote(vote(7)), Box::new(move |_| copied.send(copy_of(&path)).unwrap()));
-    hold.release();
+    blocker.release();
     let at_the_commit = copy.recv_timeout(PATIENCE).unwrap();
     drop(store);
 

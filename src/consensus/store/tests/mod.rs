@@ -1,9 +1,9 @@
 //! Tests of the store's public interface, on real files.
 
+pub(crate) mod blocker;
 pub(super) mod cut;
 mod damage;
 mod golden;
-pub(crate) mod hold;
 mod kill;
 mod promise;
 mod stall;
@@ -180,10 +180,10 @@ fn a_purge_that_the_log_contradicts_is_refused_and_changes_nothing() {
 
 #[test]
 fn an_installed_snapshot_takes_the_place_of_a_log_that_ends_before_it() {
-    for held in [0..0, 0..6] {
+    for stored in [0..0, 0..6] {
         let top = tempfile::tempdir().unwrap();
         let first = start(top.path());
-        write(&first.store, StoreWrite::Append(records(1, held))).unwrap();
+        write(&first.store, StoreWrite::Append(records(1, stored))).unwrap();
         let last = Some(LogPosition { term: 2, index: 20 });
         first.store.save_snapshot(&StoredSnapshot { last, ..snapshot(20) }).unwrap();
 
@@ -233,7 +233,7 @@ fn a_directory_belongs_to_one_cluster_for_good() {
 #[test]
 fn a_second_open_is_told_who_holds_the_directory() {
     let top = tempfile::tempdir().unwrap();
-    let _held = start(top.path());
+    let _open = start(top.path());
 
     let refused = open(top.path(), &StoreOptions::default()).unwrap_err();
 

@@ -2,7 +2,7 @@
 
 use std::{sync::mpsc::RecvTimeoutError, thread, time::Duration};
 
-use super::{PATIENCE, hold::Hold, records, start, vote, waiting};
+use super::{PATIENCE, blocker::BarrierBlocker, records, start, vote, waiting};
 use crate::store::{Backend as _, Barrier, StoreOptions, StoreWrite, disk::QUEUED_BYTES_MAX, open};
 
 /// How long the barrier is blocked.
@@ -11,25 +11,25 @@ const STALL: Duration = Duration::from_secs(5);
 #[test]
 fn a_barrier_that_takes_long_delays_acknowledgements_and_loses_nothing() {
     let top = tempfile::tempdir().unwrap();
-    let hold = Hold::leak();
-    let options = StoreOptions { barrier: Barrier::Held(hold), ..StoreOptions::default() };
+    let blocker = BarrierBlocker::leak();
+    let options = StoreOptions { barrier: Barrier::Blockable(blocker), ..StoreOptions::default() };
     let store = open(top.path(), &options).unwrap().store;
     let pulse = store.pulse();
     let before = pulse.under_way();
 
-    hold.hold();
+    blocker.block();
     let submit = |write| {
         let (done, answered) = waiting();
         store.submit(write, done);
         answered
     };
     let first = submit(StoreWrite::Append(records(1, 0..3)));
-    hold.until_reached();
+    blocker.until_reached();
     let behind = [submit(StoreWrite::Vote(vote(2))), submit(StoreWrite::Append(records(2, 3..6)))];
     let early = first.recv_timeout(STALL);
     let early_behind = behind.each_ref().map(|answered| answered.try_recv().is_ok());
     let during = pulse.under_way();
-    hold.release();
+    blocker.release();
     for answered in [first].iter().chain(&behind) {
         answered.recv_timeout(PATIENCE).expect("it is answered in the end").unwrap();
     }
@@ -50,24 +50,24 @@ fn a_barrier_that_takes_long_delays_acknowledgements_and_loses_nothing() {
 
 #[test]
 fn writes_to_a_stalled_disk_never_block_and_their_memory_is_bounded() {
-    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
-    let options = StoreOptions { barrier: Barrier::Held(hold), ..StoreOptions::default() };
+    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let options = StoreOptions { barrier: Barrier::Blockable(blocker), ..StoreOptions::default() };
     let store = open(top.path(), &options).unwrap().store;
     let submit = |records| {
         let (done, answered) = waiting();
         store.submit(StoreWrite::Append(records), done);
         answered
     };
-    hold.hold();
+    blocker.block();
     let _first = submit(records(1, 0..1));
-    hold.until_reached();
+    blocker.until_reached();
 
     let many: Vec<_> = (1..5_000).map(|index| submit(records(1, index..index + 1))).collect();
     let has_failed_early = store.failure().borrow().is_some();
     let mut huge = records(1, 5_000..5_001);
     huge[0].bytes = vec![0; QUEUED_BYTES_MAX - 100_000];
     let refused = submit(huge).try_recv();
-    hold.release();
+    blocker.release();
 
     assert!(!has_failed_early);
     assert!(refused.unwrap().unwrap_err().to_string().contains("full or stalled"));

@@ -144,8 +144,8 @@ fn another_nodes_copy_shows_each_guild_as_it_was_before_each_open_dispatch() {
     let mut new = Scene::new();
     new.take("GUILD_MEMBER_ADD", 11, &joined(11));
     let snapshot = old.copy.snapshot(None).unwrap();
-    assert_eq!(snapshot.held.position, Sequence(13));
-    let (own, position) = (snapshot.own, snapshot.held.position);
+    assert_eq!(snapshot.reach.position, Sequence(13));
+    let (own, position) = (snapshot.own, snapshot.reach.position);
     new.copy.fill(Fill::Copy { own, position, guilds: snapshot.guilds }).unwrap();
     for guild in snapshot.changed {
         let records = old.copy.records(guild).unwrap().unwrap();
@@ -196,8 +196,8 @@ fn a_guild_of_which_it_is_not_known_when_it_changed_is_sent_again() {
     copy.take("GUILD_CREATE", 2, &json!({"id": "5"}));
     copy.take("GUILD_CREATE", 3, &json!({"id": "6"}));
     copy.copy.commit(Sequence(3));
-    let held = copy.copy.held().unwrap();
-    assert_eq!(copy.copy.snapshot(Some(&held)).unwrap().changed, []);
+    let reach = copy.copy.reach().unwrap();
+    assert_eq!(copy.copy.snapshot(Some(&reach)).unwrap().changed, []);
 
     // Another node only sends what has changed since.
     copy.copy.begin(Some(&SessionId("a".to_owned())), Sequence(9)).unwrap();
@@ -205,7 +205,7 @@ fn a_guild_of_which_it_is_not_known_when_it_changed_is_sent_again() {
     copy.copy.fill(Fill::Copy { own: None, position: Sequence(9), guilds }).unwrap();
     assert!(copy.copy.finish().unwrap());
 
-    let changed = copy.copy.snapshot(Some(&held)).unwrap().changed;
+    let changed = copy.copy.snapshot(Some(&reach)).unwrap().changed;
     assert_eq!(changed, [GuildId(5), GuildId(6), GuildId(0)]);
 }
 
@@ -225,8 +225,8 @@ fn a_former_owner_that_keeps_a_copy_knows_when_guilds_changed_behind_the_checkpo
     };
     let (mut new, mut former) = (owner(40), owner(40));
 
-    let snapshot = new.copy.snapshot(former.copy.held().as_ref()).unwrap();
-    let (own, position) = (snapshot.own, snapshot.held.position);
+    let snapshot = new.copy.snapshot(former.copy.reach().as_ref()).unwrap();
+    let (own, position) = (snapshot.own, snapshot.reach.position);
     former.copy.begin(Some(&SessionId("a".to_owned())), position).unwrap();
     former.copy.await_commit();
     former.copy.fill(Fill::Copy { own, position, guilds: snapshot.guilds }).unwrap();

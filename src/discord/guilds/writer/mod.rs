@@ -230,8 +230,8 @@ impl GuildCopyWriter {
         let file = ShardCopy::open(&path(&self.folder, shard), shard);
         let promised = self.promised.remove(&shard);
         if kept.is_standby
-            && let (Ok(file), Some(held)) = (&file, promised)
-            && !file.fits(Some(&held.session), held.position)
+            && let (Ok(file), Some(reach)) = (&file, promised)
+            && !file.fits(Some(&reach.session), reach.position)
         {
             // The file has lost guilds that the owner will not send. It asks again when this copy is refused.
             self.unused.insert(shard, Instant::now() + UNUSED_KEPT);
@@ -250,8 +250,8 @@ impl GuildCopyWriter {
         let is_promise = matches!(lend, StandbyRequest::Position(_));
         if let Some((id, kept)) = self.copies.iter_mut().find(|(_, kept)| kept.shard == shard) {
             let id = *id;
-            if is_promise && let Some(held) = kept.copy.as_ref().and_then(ShardCopy::held) {
-                self.promised.insert(shard, held);
+            if is_promise && let Some(reach) = kept.copy.as_ref().and_then(ShardCopy::reach) {
+                self.promised.insert(shard, reach);
             }
             if self.given_up.is_none()
                 && let Err(error) = kept.lend(lend)
@@ -270,8 +270,8 @@ impl GuildCopyWriter {
                 Err(_) => return,
             },
         };
-        if is_promise && let Some(held) = copy.held() {
-            self.promised.insert(shard, held);
+        if is_promise && let Some(reach) = copy.reach() {
+            self.promised.insert(shard, reach);
         }
         if copy.lend(lend).is_err() {
             self.lent.remove(&shard);

@@ -48,7 +48,7 @@ use apolo_consensus::state::{
 use apolo_services::jobs::{
     AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker,
 };
-use table::{HeldRun, JobNews, Overdue, RunTable, TooManyQueues};
+use table::{JobNews, Overdue, RunTable, TooManyQueues, TrackedRun};
 
 /// The jobs that the consumers of a node run.
 #[derive(Debug)]
@@ -118,18 +118,18 @@ impl ConsumerWorkers {
         run: RunToken,
         end: Result<JobEnd, String>,
     ) -> impl Future<Output = Result<FinishedRun, JobsError>> + Send + use<> {
-        let held = {
+        let tracked = {
             let mut known = self.known();
-            let is_held = known.table.get(run).is_some_and(|held| held.assigned.id == id);
-            let held = if is_held { known.table.end(run) } else { None };
-            if let Some(held) = &held {
-                self.show_slots(&mut known, &held.assigned.job.spec.queue);
+            let is_tracked = known.table.get(run).is_some_and(|tracked| tracked.assigned.id == id);
+            let tracked = if is_tracked { known.table.end(run) } else { None };
+            if let Some(tracked) = &tracked {
+                self.show_slots(&mut known, &tracked.assigned.job.spec.queue);
             }
-            held
+            tracked
         };
         let jobs = self.jobs.clone();
         async move {
-            if let Some(HeldRun { assigned, worker, .. }) = held {
+            if let Some(TrackedRun { assigned, worker, .. }) = tracked {
                 return worker.finish(&jobs, (id, run), &assigned.job, end).await;
             }
             // The process had the job from another node.
@@ -147,7 +147,7 @@ impl ConsumerWorkers {
             queues.iter().for_each(|queue| self.show_slots(&mut known, queue));
             unsent
         };
-        unsent.into_iter().for_each(|held| self.give_back(held.assigned));
+        unsent.into_iter().for_each(|tracked| self.give_back(tracked.assigned));
     }
 
     /// Tells the node how many jobs of a queue its consumers run at once.
@@ -234,8 +234,8 @@ impl ConsumerWorkers {
                 () = changed.notified() => {}
                 () = cancelled.cancelled() => {
                     let mut known = self.known();
-                    if let Some(held) = known.table.cancel(run) {
-                        self.show_slots(&mut known, &held.assigned.job.spec.queue);
+                    if let Some(tracked) = known.table.cancel(run) {
+                        self.show_slots(&mut known, &tracked.assigned.job.spec.queue);
                     }
                     return;
                 }
@@ -243,13 +243,13 @@ impl ConsumerWorkers {
                     let overdue = {
                         let mut known = self.known();
                         let overdue = known.table.overdue(run, Instant::now());
-                        if let Some((held, _)) = &overdue {
-                            self.show_slots(&mut known, &held.assigned.job.spec.queue);
+                        if let Some((tracked, _)) = &overdue {
+                            self.show_slots(&mut known, &tracked.assigned.job.spec.queue);
                         }
                         overdue
                     };
-                    if let Some((held, why)) = overdue {
-                        return self.give_up(held, why).await;
+                    if let Some((tracked, why)) = overdue {
+                        return self.give_up(tracked, why).await;
                     }
                 }
             }
@@ -257,8 +257,8 @@ impl ConsumerWorkers {
     }
 
     /// Ends a run that its consumer has not ended in time.
-    async fn give_up(&self, held: HeldRun, why: Overdue) {
-        let HeldRun { assigned: AssignedJob { id, run, job, .. }, worker, .. } = &held;
+    async fn give_up(&self, tracked: TrackedRun, why: Overdue) {
+        let TrackedRun { assigned: AssignedJob { id, run, job, .. }, worker, .. } = &tracked;
         let ended = match why {
             Overdue::TimeLimit => {
                 let failed = Err(worker.too_late());

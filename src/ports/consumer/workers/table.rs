@@ -20,7 +20,7 @@ pub(super) const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct RunTable {
     workers: BTreeMap<Arc<str>, BTreeMap<ConsumerId, QueueWorker>>,
-    runs: BTreeMap<RunToken, HeldRun>,
+    runs: BTreeMap<RunToken, TrackedRun>,
     /// The unsent messages of each consumer: at most one job for each of its slots, and as many cancellations.
     unsent: BTreeMap<ConsumerId, VecDeque<JobNews>>,
 }
@@ -39,7 +39,7 @@ struct QueueWorker {
 
 /// A job that a consumer has, or is to be sent.
 #[derive(Debug)]
-pub(super) struct HeldRun {
+pub(super) struct TrackedRun {
     pub(super) assigned: AssignedJob,
     pub(super) worker: Worker,
     consumer: ConsumerId,
@@ -125,7 +125,7 @@ impl RunTable {
         self.unsent.entry(*id).or_default().push_back(JobNews::Run(run));
         chosen.wake.notify_one();
         let changed = Arc::new(Notify::new());
-        let held = HeldRun {
+        let tracked = TrackedRun {
             assigned,
             worker: chosen.worker,
             consumer: *id,
@@ -134,7 +134,7 @@ impl RunTable {
             waits_until: None,
             changed: Arc::clone(&changed),
         };
-        self.runs.insert(run, held);
+        self.runs.insert(run, tracked);
         Ok(changed)
     }
 
@@ -146,38 +146,38 @@ impl RunTable {
             self.unsent.remove(&id);
         }
         if let Some(JobNews::Run(run)) = news
-            && let Some(held) = self.runs.get_mut(&run)
+            && let Some(tracked) = self.runs.get_mut(&run)
         {
-            held.time_limit = Some(now + held.worker.time_limit());
-            held.changed.notify_one();
+            tracked.time_limit = Some(now + tracked.worker.time_limit());
+            tracked.changed.notify_one();
         }
         news
     }
 
-    pub(super) fn get(&self, run: RunToken) -> Option<&HeldRun> {
+    pub(super) fn get(&self, run: RunToken) -> Option<&TrackedRun> {
         self.runs.get(&run)
     }
 
     /// Forgets a run that is over, and frees its slot.
-    pub(super) fn end(&mut self, run: RunToken) -> Option<HeldRun> {
-        let held = self.runs.remove(&run)?;
-        held.changed.notify_one();
-        self.leave_slot(held.consumer, &held.assigned.job.spec.queue);
-        if held.time_limit.is_none()
-            && let Some(unsent) = self.unsent.get_mut(&held.consumer)
+    pub(super) fn end(&mut self, run: RunToken) -> Option<TrackedRun> {
+        let tracked = self.runs.remove(&run)?;
+        tracked.changed.notify_one();
+        self.leave_slot(tracked.consumer, &tracked.assigned.job.spec.queue);
+        if tracked.time_limit.is_none()
+            && let Some(unsent) = self.unsent.get_mut(&tracked.consumer)
         {
             unsent.retain(|news| *news != JobNews::Run(run));
         }
-        Some(held)
+        Some(tracked)
     }
 
     /// The same for a run that its consumer has not ended, and which it is told of.
-    pub(super) fn cancel(&mut self, run: RunToken) -> Option<HeldRun> {
-        let held = self.end(run)?;
-        if held.time_limit.is_some() && held.waits_until.is_none() {
-            self.tell_cancelled(held.consumer, held.assigned.id, run, &held.wake);
+    pub(super) fn cancel(&mut self, run: RunToken) -> Option<TrackedRun> {
+        let tracked = self.end(run)?;
+        if tracked.time_limit.is_some() && tracked.waits_until.is_none() {
+            self.tell_cancelled(tracked.consumer, tracked.assigned.id, run, &tracked.wake);
         }
-        Some(held)
+        Some(tracked)
     }
 
     /// Tells a consumer that a run of its is over.
@@ -194,34 +194,35 @@ impl RunTable {
 
     /// When the time of a run is over. `None` if that is not known yet.
     pub(super) fn due(&self, run: RunToken) -> Option<Instant> {
-        let held = self.runs.get(&run)?;
-        held.time_limit.into_iter().chain(held.waits_until).min()
+        let tracked = self.runs.get(&run)?;
+        tracked.time_limit.into_iter().chain(tracked.waits_until).min()
     }
 
     /// Takes a run whose time is over.
-    pub(super) fn overdue(&mut self, run: RunToken, now: Instant) -> Option<(HeldRun, Overdue)> {
-        let held = self.runs.get(&run)?;
+    pub(super) fn overdue(&mut self, run: RunToken, now: Instant) -> Option<(TrackedRun, Overdue)> {
+        let tracked = self.runs.get(&run)?;
         let is_over = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        let why = if is_over(held.time_limit) {
+        let why = if is_over(tracked.time_limit) {
             Overdue::TimeLimit
-        } else if is_over(held.waits_until) {
+        } else if is_over(tracked.waits_until) {
             Overdue::ConsumerLost
         } else {
             return None;
         };
-        self.cancel(run).map(|held| (held, why))
+        self.cancel(run).map(|tracked| (tracked, why))
     }
 
     /// Gives a run to the connection that its process has now. False if no consumer of this node had it.
     pub(super) fn resume(&mut self, id: ConsumerId, run: RunToken, wake: &Arc<Notify>) -> bool {
-        let Some(held) = self.runs.get_mut(&run).filter(|held| held.time_limit.is_some()) else {
+        let Some(tracked) = self.runs.get_mut(&run).filter(|tracked| tracked.time_limit.is_some())
+        else {
             return false;
         };
-        let queue = Arc::clone(&held.assigned.job.spec.queue);
-        let before = std::mem::replace(&mut held.consumer, id);
-        held.wake = Arc::clone(wake);
-        held.waits_until = None;
-        held.changed.notify_one();
+        let queue = Arc::clone(&tracked.assigned.job.spec.queue);
+        let before = std::mem::replace(&mut tracked.consumer, id);
+        tracked.wake = Arc::clone(wake);
+        tracked.waits_until = None;
+        tracked.changed.notify_one();
         let workers = self.workers.entry(Arc::clone(&queue)).or_default();
         workers.entry(id).or_insert_with(|| QueueWorker::new(wake)).running += 1;
         self.leave_slot(before, &queue);
@@ -229,7 +230,7 @@ impl RunTable {
     }
 
     /// The consumer has disconnected. Returns the jobs that it was not sent yet. The others wait for it.
-    pub(super) fn leave(&mut self, id: ConsumerId, now: Instant) -> Vec<HeldRun> {
+    pub(super) fn leave(&mut self, id: ConsumerId, now: Instant) -> Vec<TrackedRun> {
         self.unsent.remove(&id);
         for workers in self.workers.values_mut() {
             if let Some(it) = workers.get_mut(&id) {
@@ -237,10 +238,10 @@ impl RunTable {
             }
         }
         let mut unsent = Vec::new();
-        for (run, held) in self.runs.iter_mut().filter(|(_, held)| held.consumer == id) {
-            if held.time_limit.is_some() {
-                held.waits_until = Some(now + RECONNECT_WITHIN);
-                held.changed.notify_one();
+        for (run, tracked) in self.runs.iter_mut().filter(|(_, tracked)| tracked.consumer == id) {
+            if tracked.time_limit.is_some() {
+                tracked.waits_until = Some(now + RECONNECT_WITHIN);
+                tracked.changed.notify_one();
             } else {
                 unsent.push(*run);
             }

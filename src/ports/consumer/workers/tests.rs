@@ -102,7 +102,7 @@ fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() 
     let unsent = fixture.start().unwrap();
 
     let returned = fixture.table.leave(ONE, now);
-    assert_eq!(returned.iter().map(|held| held.assigned.run).collect::<Vec<_>>(), [unsent]);
+    assert_eq!(returned.iter().map(|tracked| tracked.assigned.run).collect::<Vec<_>>(), [unsent]);
     assert_eq!((fixture.start(), fixture.slots()), (None, 2));
     assert!(fixture.table.resume(TWO, kept, &fixture.wake));
 

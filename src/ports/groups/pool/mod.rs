@@ -392,7 +392,7 @@ impl Pool {
 
     fn forget(&mut self, id: ConsumerId, group: &Group, now: Instant) {
         let Some(members) = self.groups.get_mut(group) else { return };
-        members.shards.retain(|_, held| held.holder != id);
+        members.shards.retain(|_, routed| routed.holder != id);
         let was_there = members.consumers.remove(&id);
         if was_there && members.consumers.is_empty() && self.required.contains(group) {
             self.absent.entry(group.clone()).or_insert(now);

@@ -35,7 +35,7 @@ const rest = new Rest();
 const jobs = new Jobs();
 const timeline = new Timeline();
 const map = new ShardMap(shards, (id) => details.show(id));
-const details = new Details(shards, timeline, () => map.hold(null));
+const details = new Details(shards, timeline, () => map.select(null));
 
 const events = new Stream('/api/v1/events', Object.fromEntries(EVENT_KINDS.map((kind) => [kind, (event) => {
   timeline.take(event, kind);
@@ -235,7 +235,7 @@ at('find').addEventListener('submit', (event) => {
 });
 
 document.addEventListener('keydown', (event) => {
-  if (event.key === 'Escape') map.hold(null);
+  if (event.key === 'Escape') map.select(null);
 });
 
 let hiding;

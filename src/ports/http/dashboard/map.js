@@ -26,7 +26,7 @@ export class ShardMap {
     this.cells = [];
     this.groups = new Map();
     this.tabbed = null;
-    this.held = null;
+    this.selected = null;
     this.makeLegend();
     this.listen();
   }
@@ -52,7 +52,7 @@ export class ShardMap {
       const id = idOf(event);
       if (id !== null && event.pointerType === 'mouse' && beside.matches) this.onShow(id);
     });
-    this.box.addEventListener('pointerleave', () => beside.matches && this.onShow(this.held));
+    this.box.addEventListener('pointerleave', () => beside.matches && this.onShow(this.selected));
     this.box.addEventListener('focusin', (event) => {
       const id = idOf(event);
       if (id === null) return;
@@ -61,7 +61,7 @@ export class ShardMap {
     });
     this.box.addEventListener('click', (event) => {
       const id = idOf(event);
-      if (id !== null) this.hold(id === this.held ? null : id);
+      if (id !== null) this.select(id === this.selected ? null : id);
     });
     this.box.addEventListener('keydown', (event) => this.key(event));
   }
@@ -100,7 +100,7 @@ export class ShardMap {
       if (!known) {
         cell?.remove();
         delete this.cells[id];
-        if (this.held === id) this.hold(null);
+        if (this.selected === id) this.select(null);
         owners = true;
         continue;
       }
@@ -183,9 +183,9 @@ export class ShardMap {
     this.cells[this.tabbed]?.setAttribute('tabindex', '0');
   }
 
-  hold(id) {
-    if (this.held !== null) this.cells[this.held]?.removeAttribute('aria-current');
-    this.held = id;
+  select(id) {
+    if (this.selected !== null) this.cells[this.selected]?.removeAttribute('aria-current');
+    this.selected = id;
     this.cells[id]?.setAttribute('aria-current', 'true');
     this.onShow(id);
     if (!beside.matches) this.cells[id]?.scrollIntoView({ block: 'nearest' });
@@ -195,7 +195,7 @@ export class ShardMap {
   go(id) {
     const cell = this.cells[id];
     if (!cell) return false;
-    this.hold(id);
+    this.select(id);
     cell.focus();
     cell.scrollIntoView({ block: 'nearest' });
     return true;
@@ -204,7 +204,7 @@ export class ShardMap {
   // Goes to the next shard in `state` after the selected one.
   next(state) {
     const order = this.inOrder();
-    const from = this.held === null ? -1 : order.indexOf(this.cells[this.held]);
+    const from = this.selected === null ? -1 : order.indexOf(this.cells[this.selected]);
     const turned = [...order.slice(from + 1), ...order.slice(0, from + 1)];
     const cell = turned.find((it) => it.dataset.state === state);
     if (cell) this.go(Number(cell.dataset.shard));
@@ -214,7 +214,7 @@ export class ShardMap {
     const cell = event.target.closest('.cell');
     if (!cell || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key === 'Escape') {
-      this.hold(null);
+      this.select(null);
       return;
     }
     const to = neighbour([...this.groups.values()], cell, event.key);

@@ -24,7 +24,7 @@ pub(super) struct Mailboxes {
 
 impl Mailboxes {
     /// From now on, a connection gets the messages for these sessions, and for no others.
-    pub(super) fn hold(&self, outbox: &Arc<Outbox>, sessions: &[(u32, SessionId)]) {
+    pub(super) fn set_sessions(&self, outbox: &Arc<Outbox>, sessions: &[(u32, SessionId)]) {
         let mut by_session = self.by_session.lock().unpoisoned();
         by_session.retain(|_, other| !Arc::ptr_eq(other, outbox));
         by_session.extend(sessions.iter().map(|(_, it)| (it.clone(), Arc::clone(outbox))));

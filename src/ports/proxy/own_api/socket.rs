@@ -145,7 +145,7 @@ impl<'a> ProcessConnection<'a> {
             }
             // The process's last requests may be for its own bot shards.
             if self.has_left && self.requests.is_empty() {
-                messages.mailboxes.hold(self.outbox, &[]);
+                messages.mailboxes.set_sessions(self.outbox, &[]);
                 if !self.outbox.has_calls() {
                     return "the node is stopping";
                 }
@@ -167,7 +167,7 @@ impl<'a> ProcessConnection<'a> {
                 self.outbox.end_call(id.unwrap_or_default(), answer)
             }
             Ok(ProcessRequest::Hold { sessions, connection }) => {
-                gateway.messages.mailboxes.hold(self.outbox, &sessions);
+                gateway.messages.mailboxes.set_sessions(self.outbox, &sessions);
                 let opening =
                     async move { gateway.relay.open_mailboxes(&sessions, connection).await };
                 self.opening = opening.boxed().fuse();
@@ -199,7 +199,7 @@ impl<'a> ProcessConnection<'a> {
 
 impl Drop for ProcessConnection<'_> {
     fn drop(&mut self) {
-        self.gateway.messages.mailboxes.hold(self.outbox, &[]);
+        self.gateway.messages.mailboxes.set_sessions(self.outbox, &[]);
         self.outbox.abandon_calls();
     }
 }

@@ -72,7 +72,7 @@ pub(super) struct MemberAnswers {
 #[derive(Debug)]
 pub(super) struct MemberChunk {
     pub(super) data: String,
-    /// Holds the events back, if the chunk is part of an old list.
+    /// Delays the events, if the chunk is part of an old list.
     _old_list: Option<Arc<Counted>>,
 }
 
@@ -196,7 +196,7 @@ impl MemberAnswers {
         answers: &mpsc::Sender<MemberChunk>,
     ) -> Option<bool> {
         let point = lists.point(guild)?;
-        // The list begins only with its first chunk, so that an owner that is slow to answer holds back no event.
+        // The list begins only with its first chunk, so that an owner that is slow to answer delays no event.
         let mut begun = None;
         let wrap = move |data| {
             begun = begun.take().or_else(|| lists.begin(guild, point));

@@ -33,35 +33,35 @@ const HUNG_AFTER: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug, Default)]
 pub struct EndingSessions(watch::Sender<HashMap<SessionId, bool>>);
 
-/// Holds back the events of some sessions for good. Keep it until their process has ended.
+/// Stops the events of some sessions for good. Keep this guard until their process has ended.
 #[derive(Debug)]
-pub struct HeldEvents {
+pub struct StoppedEvents {
     all: EndingSessions,
     own: Vec<SessionId>,
 }
 
 impl EndingSessions {
     /// Gives these sessions no more events, and waits until they have handled those that they have.
-    pub async fn hold(&self, sessions: Vec<SessionId>) -> HeldEvents {
-        let held = self.hold_at_once(sessions);
+    pub async fn stop_events(&self, sessions: Vec<SessionId>) -> StoppedEvents {
+        let stopped = self.stop_events_at_once(sessions);
         let mut all = self.0.subscribe();
-        let handled = all.wait_for(|all| held.own.iter().all(|it| all.get(it) != Some(&false)));
+        let handled = all.wait_for(|all| stopped.own.iter().all(|it| all.get(it) != Some(&false)));
         drop(timeout(HANDLED_WITHIN, handled).await);
-        held
+        stopped
     }
 
     pub(super) fn changes(&self) -> watch::Receiver<HashMap<SessionId, bool>> {
         self.0.subscribe()
     }
 
-    /// Like [`Self::hold`], without the wait.
-    pub fn hold_at_once(&self, sessions: Vec<SessionId>) -> HeldEvents {
+    /// Like [`Self::stop_events`], without the wait.
+    pub fn stop_events_at_once(&self, sessions: Vec<SessionId>) -> StoppedEvents {
         self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
-        HeldEvents { all: self.clone(), own: sessions }
+        StoppedEvents { all: self.clone(), own: sessions }
     }
 }
 
-impl Drop for HeldEvents {
+impl Drop for StoppedEvents {
     fn drop(&mut self) {
         self.all.0.send_modify(|all| self.own.iter().for_each(|it| _ = all.remove(it)));
     }

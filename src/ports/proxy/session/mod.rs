@@ -116,7 +116,7 @@ const IDLE_CHECK_EVERY: Duration = Duration::from_millis(500);
 const BURST: usize = 64;
 
 /// How many commands wait until the process has its guilds, or the shards its intents. Its library sends at most 120 a minute.
-const HELD_COMMANDS_MAX: usize = 1_024;
+const BUFFERED_COMMANDS_MAX: usize = 1_024;
 
 const SILENT: BotDisconnect = BotDisconnect::Refused(4000, "the bot has read nothing for a minute");
 
@@ -544,12 +544,12 @@ impl<'a, 'c> BotSession<'a, 'c> {
             // voice commands wait until the guilds are loaded.
             _ if is_voice
                 && !self.life.is_live()
-                && self.connection.commands.len() < HELD_COMMANDS_MAX =>
+                && self.connection.commands.len() < BUFFERED_COMMANDS_MAX =>
             {
                 self.connection.commands.push(command);
             }
             _ if awaits_intent(self.gateway, &self.claim.process, &command)
-                && self.connection.commands.len() < HELD_COMMANDS_MAX =>
+                && self.connection.commands.len() < BUFFERED_COMMANDS_MAX =>
             {
                 self.connection.commands.push(command);
             }

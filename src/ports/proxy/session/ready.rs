@@ -46,7 +46,7 @@ impl BotSession<'_, '_> {
             loading_at: *self.gateway.loading_at.lock().unpoisoned(),
             is_stalled: self.progress.journal().is_stalled(now),
             needs_events: self.commands.has_asked_for_more()
-                || self.commands.has_asked_for_members() && self.subscriptions.holds_back_members()
+                || self.commands.has_asked_for_members() && self.subscriptions.delays_members()
                 || self.subscriptions.unwritten_guilds().any(|it| self.knowledge.awaits(it)),
             awaits_members: self.members.old_lists.are_awaited(),
         };

@@ -114,7 +114,7 @@ impl SupervisedConnections {
     /// starts.
     pub fn add_start(&self, start: &Arc<BotStart>, claims: &Claims) {
         let waiting = claims.waiting().iter().map(|it| &it.process);
-        let processes = claims.held().map(|it| &it.process).chain(waiting);
+        let processes = claims.granted().map(|it| &it.process).chain(waiting);
         let mut older: HashSet<_> = processes.map(|it| it.session.clone()).collect();
         // These may not be committed yet.
         older.extend(self.known.lock().unpoisoned().iter().map(|it| it.session.clone()));

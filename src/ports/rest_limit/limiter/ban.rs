@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{
     GLOBAL_PAUSE_MAX,
     budget::ProbeBudget,
-    holds::{Holds, Reach},
+    cooldowns::{Cooldowns, Reach},
 };
 use crate::rest_limit::{
     outcome::{LimitScope, OutcomeKind, millis},
@@ -23,10 +23,10 @@ const GLOBAL_IS_BAN_AFTER: Duration = Duration::from_mins(5);
 /// A refusal continues a series if it comes within this time after the last wait.
 const SERIES_GAP_MAX: Duration = Duration::from_mins(1);
 
-/// What one node holds back before it asks for a permit.
+/// The requests that one node delays before it asks for a permit.
 #[derive(Debug)]
 pub(in crate::rest_limit) struct AddressBan {
-    holds: Holds,
+    cooldowns: Cooldowns,
     series: Option<RefusalSeries>,
 }
 
@@ -42,7 +42,7 @@ struct RefusalSeries {
 impl AddressBan {
     pub(in crate::rest_limit) const fn new() -> Self {
         let reaches = &[Reach::Same, Reach::Path, Reach::Fields, Reach::Route, Reach::Address];
-        Self { holds: Holds::new(reaches, ProbeBudget::BAN), series: None }
+        Self { cooldowns: Cooldowns::new(reaches, ProbeBudget::BAN), series: None }
     }
 
     /// Lets a request go, or returns how long it must wait. `invalid` is the cluster's count.
@@ -52,12 +52,12 @@ impl AddressBan {
         invalid: u64,
         now: Instant,
     ) -> Result<(), Duration> {
-        self.holds.forget_ended(now);
-        let Some(hold) = self.holds.of(key, now) else { return Ok(()) };
-        if hold.opens_at > now || (hold.is_confirmed && invalid >= INVALID_UNPROBED) {
-            return Err(hold.opens_at - now);
+        self.cooldowns.forget_ended(now);
+        let Some(cooldown) = self.cooldowns.of(key, now) else { return Ok(()) };
+        if cooldown.opens_at > now || (cooldown.is_confirmed && invalid >= INVALID_UNPROBED) {
+            return Err(cooldown.opens_at - now);
         }
-        self.holds.grant(key, now);
+        self.cooldowns.grant(key, now);
         Ok(())
     }
 
@@ -77,14 +77,14 @@ impl AddressBan {
                 retry_ms
             }
             _ => {
-                self.holds.accepted(key, sent);
+                self.cooldowns.accepted(key, sent);
                 self.series.take_if(|it| it.since <= sent);
                 return kind;
             }
         };
-        let was_probe = self.holds.of(key, now).is_some();
+        let was_probe = self.cooldowns.of(key, now).is_some();
         let until = now + millis(retry_ms);
-        self.holds.refused(key, until, now);
+        self.cooldowns.refused(key, until, now);
         self.series.take_if(|it| now > it.until + SERIES_GAP_MAX);
         let series =
             self.series.get_or_insert(RefusalSeries { since: now, until, has_page: false });
@@ -97,6 +97,9 @@ impl AddressBan {
     /// How long the ban lasts, unless a request was accepted since it began. Brief global 429s are no ban.
     pub(in crate::rest_limit) fn left(&self, now: Instant) -> Option<Duration> {
         self.series.filter(|it| it.has_page || it.until - it.since >= GLOBAL_IS_BAN_AFTER)?;
-        self.holds.address_held_until().filter(|until| *until > now).map(|until| until - now)
+        self.cooldowns
+            .address_cooldown_until()
+            .filter(|until| *until > now)
+            .map(|until| until - now)
     }
 }

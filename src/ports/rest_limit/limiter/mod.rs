@@ -1,10 +1,10 @@
 //! Decides when each request may be sent. Pure: time is an argument.
 //!
-//! A request needs three things, in this order: no hold (`holds`, `failures`), room in its bucket (`routes`, `bucket`,
-//! `window`), and room in the global limit (`global`). Requests of a bucket go in order, and buckets take turns.
+//! A request needs three things, in this order: no cooldown (`cooldowns`, `failures`), room in its bucket (`routes`,
+//! `bucket`, `window`), and room in the global limit (`global`). Requests of a bucket go in order, and buckets take turns.
 //! `invalid` counts towards the ban, and `ban` is each node's own check before it asks.
 //!
-//! How far a hold or a bucket reaches is a guess. Requests that differ are sent as probes, within a `budget`.
+//! How far a cooldown or a bucket reaches is a guess. Requests that differ are sent as probes, within a `budget`.
 //!
 //! Call [`Limiter::ask`] for each request, and later [`Limiter::report`] or [`Limiter::cancel`]. After each call, and at
 //! [`Limiter::next_wake`], call [`Limiter::decide`].
@@ -12,9 +12,9 @@
 mod ban;
 mod bucket;
 mod budget;
+mod cooldowns;
 mod failures;
 mod global;
-mod holds;
 mod invalid;
 mod routes;
 #[cfg(test)]
@@ -39,9 +39,9 @@ use apolo_base::model::NodeId;
 pub(super) use ban::AddressBan;
 use bucket::{BucketKey, Buckets};
 use budget::{PROBE_GAP, ProbeBudget};
+use cooldowns::{Cooldowns, Reach};
 use failures::{Failures, LastFailure};
 use global::GlobalLimit;
-use holds::{Holds, Reach};
 pub(super) use invalid::{InvalidAnswers, InvalidCount};
 use routes::{Difference, Routes};
 pub(super) use verdict::Verdict;
@@ -115,7 +115,7 @@ pub(super) struct Limiter {
     last_grant: Option<Instant>,
     routes: Routes,
     buckets: Buckets,
-    holds: Holds,
+    cooldowns: Cooldowns,
     failures: Failures,
     globals: [GlobalLimit; 2],
     pub(super) invalid: InvalidAnswers,
@@ -134,7 +134,10 @@ impl Limiter {
             last_grant: None,
             routes: Routes::default(),
             buckets: Buckets::default(),
-            holds: Holds::new(&[Reach::Same, Reach::Path, Reach::Fields], ProbeBudget::LIMITS),
+            cooldowns: Cooldowns::new(
+                &[Reach::Same, Reach::Path, Reach::Fields],
+                ProbeBudget::LIMITS,
+            ),
             failures: Failures::default(),
             globals: [GlobalLimit::new(fixed, now), GlobalLimit::new(None, now)],
             invalid: InvalidAnswers::new(process, now),
@@ -219,7 +222,7 @@ impl Limiter {
     ) {
         let request = self.remove(ticket);
         let granted = request.map(|it| it.since);
-        self.learn_holds(key, outcome.kind, granted, now);
+        self.learn_cooldowns(key, outcome.kind, granted, now);
         if let Some(headers) = outcome.bucket {
             let sent = granted.or_else(|| now.checked_sub(PERMIT_LASTS)).unwrap_or(now);
             let retry_ms = outcome.kind.retry_ms();
@@ -269,7 +272,7 @@ impl Limiter {
             let key = RequestKey::blank(caller);
             (key, self.globals[caller as usize].paused_until(), LimitScope::Global)
         });
-        let routes = self.holds.pauses(now).map(|(key, until)| (key, until, LimitScope::Route));
+        let routes = self.cooldowns.pauses(now).map(|(key, until)| (key, until, LimitScope::Route));
         let pauses = globals.filter(move |(_, until, _)| *until > now).chain(routes);
         pauses.map(move |(key, until, scope)| {
             let kind = OutcomeKind::Limited { scope, retry_ms: in_millis(until - now) };
@@ -279,7 +282,7 @@ impl Limiter {
 
     fn advance(&mut self, now: Instant) {
         self.invalid.forget_old(now);
-        self.holds.forget_ended(now);
+        self.cooldowns.forget_ended(now);
         self.failures.forget_old(now);
         self.buckets.forget_idle(now);
         self.globals.iter_mut().for_each(|global| global.grow(now));
@@ -331,8 +334,8 @@ impl Limiter {
         let mut queue = self.buckets.find(bucket)?.queue.values();
         for ticket in queue.by_ref() {
             let request = &self.requests[ticket];
-            let hold = self.hold(request.key, now);
-            match (hold, self.room(request, now)) {
+            let cooldown = self.cooldown(request.key, now);
+            match (cooldown, self.room(request, now)) {
                 (Some((_, RefusalReason::UnknownWebhook)), _) => hopeless.push(*ticket),
                 (Some((at, _)), _) | (_, Room::At(at)) if at > request.deadline.max(now) => {
                     hopeless.push(*ticket);
@@ -354,7 +357,7 @@ impl Limiter {
         for ticket in queue.take(if ready.is_none() { PROBE_SEARCH_MAX } else { 0 }) {
             let request = &self.requests[ticket];
             match self.probe_at(request, now) {
-                Some(_) if self.hold(request.key, now).is_some() => {}
+                Some(_) if self.cooldown(request.key, now).is_some() => {}
                 Some(at) if at <= now => ready = ready.or(Some(*ticket)),
                 Some(at) => wake_at(at),
                 None => {}
@@ -372,12 +375,12 @@ impl Limiter {
         let request = self.remove(ticket).expect("it waits");
         if self.probe_at(&request, now).is_some() {
             self.buckets.open(request.bucket).note_probe(request.key, now);
-            self.holds.budget.spend(now);
+            self.cooldowns.budget.spend(now);
         }
         let deadline = now + PERMIT_LASTS;
         self.insert(ticket, Request { place: None, since: now, deadline, ..request });
         self.global(request.key.caller).grant(now);
-        self.holds.grant(request.key, now);
+        self.cooldowns.grant(request.key, now);
         self.failures.grant(request.key, now);
         self.last_grant = Some(now);
         let waited_ms = in_millis(now - request.since);
@@ -388,8 +391,8 @@ impl Limiter {
         let request = self.remove(ticket).expect("it waits");
         let (at, reason) = self.earliest(&request, now);
         // Other requests have taken the probes. One that came back for each probe would soon have used up its tries.
-        let held = self.holds.of(request.key, now).filter(|hold| hold.opens_at > now);
-        let guessed = held.map(|hold| hold.until).max(self.empty_until(&request, now));
+        let closed = self.cooldowns.of(request.key, now).filter(|cooldown| cooldown.opens_at > now);
+        let guessed = closed.map(|cooldown| cooldown.until).max(self.empty_until(&request, now));
         let guessed = guessed.map_or(Duration::ZERO, |until| GUESSED_RETRY_MAX.min(until - now));
         let refusal = Refusal::new(reason, guessed.max(at - now), ticket.number);
         self.verdicts.push((ticket, Verdict::Refused(refusal)));
@@ -397,23 +400,24 @@ impl Limiter {
 
     /// The time before which a request certainly gets no permit, and what it waits for.
     fn earliest(&self, request: &Request, now: Instant) -> (Instant, RefusalReason) {
-        let hold = self.hold(request.key, now);
+        let cooldown = self.cooldown(request.key, now);
         let bucket = match self.room(request, now) {
             Room::At(at) => Some(at).filter(|at| *at > now),
             Room::AfterAnswer(_) => Some(now),
         };
-        let own = hold.max(bucket.map(|at| (at, RefusalReason::Bucket)));
+        let own = cooldown.max(bucket.map(|at| (at, RefusalReason::Bucket)));
         let global = self.opens_at(request.key.caller);
-        match hold {
-            Some(hold @ (_, RefusalReason::UnknownWebhook)) => hold,
+        match cooldown {
+            Some(cooldown @ (_, RefusalReason::UnknownWebhook)) => cooldown,
             _ => own.map_or(global, |own| own.max(global)),
         }
     }
 
-    fn hold(&self, key: RequestKey, now: Instant) -> Option<(Instant, RefusalReason)> {
+    fn cooldown(&self, key: RequestKey, now: Instant) -> Option<(Instant, RefusalReason)> {
         let failure = self.failures.of(key, self.invalid.total() >= INVALID_NEAR);
-        let hold = self.holds.of(key, now).map(|hold| (hold.opens_at, RefusalReason::Bucket));
-        failure.max(hold).filter(|(until, _)| *until > now)
+        let cooldown =
+            self.cooldowns.of(key, now).map(|cooldown| (cooldown.opens_at, RefusalReason::Bucket));
+        failure.max(cooldown).filter(|(until, _)| *until > now)
     }
 
     fn room(&self, request: &Request, now: Instant) -> Room {
@@ -442,9 +446,9 @@ impl Limiter {
         let until = self.empty_until(request, now)?;
         // If the probe will probably fail, only a request is risked that would get a 429 from the node anyway.
         let (at, wait_min) = if self.routes.shares(request.key, difference) {
-            (self.holds.budget.spare_at(now), WAIT_MAX)
+            (self.cooldowns.budget.spare_at(now), WAIT_MAX)
         } else {
-            (self.holds.budget.opens_at(now), PROBED_WAIT_MIN)
+            (self.cooldowns.budget.opens_at(now), PROBED_WAIT_MIN)
         };
         let at = bucket.probed_at(request.key).map_or(at, |probed| at.max(probed + PROBE_GAP));
         (at + wait_min < until).then_some(at)
@@ -465,7 +469,7 @@ impl Limiter {
         }
     }
 
-    fn learn_holds(
+    fn learn_cooldowns(
         &mut self,
         key: RequestKey,
         kind: OutcomeKind,
@@ -476,7 +480,7 @@ impl Limiter {
             && kind != OutcomeKind::Lost
             && kind.retry_ms().is_none()
         {
-            self.holds.accepted(key, sent);
+            self.cooldowns.accepted(key, sent);
         }
         match kind {
             OutcomeKind::Success | OutcomeKind::Failure => self.failures.note(key, None, now),
@@ -485,7 +489,7 @@ impl Limiter {
                 self.failures.note(key, Some(LastFailure::UnknownWebhook), now);
             }
             OutcomeKind::Limited { scope: LimitScope::Route | LimitScope::Shared, retry_ms } => {
-                self.holds.refused(key, now + millis(retry_ms), now);
+                self.cooldowns.refused(key, now + millis(retry_ms), now);
             }
             OutcomeKind::Limited { scope: LimitScope::Global, retry_ms } => {
                 let global = self.global(key.caller);
@@ -539,7 +543,7 @@ impl Limiter {
     #[cfg(test)]
     fn entries(&self) -> usize {
         self.buckets.entries()
-            + self.holds.entries()
+            + self.cooldowns.entries()
             + self.failures.entries()
             + self.requests.len()
     }

@@ -104,7 +104,7 @@ pub(super) async fn run_here(
         cancelled: cancelled.clone(),
     };
     let _cancels = cancelled.drop_guard();
-    let Some(data) = local.hold(header.data.clone()) else {
+    let Some(data) = local.reserve(header.data.clone()) else {
         return header.outcome(Err(Failure::Overloaded));
     };
     let job = Job { call, address, data, deadline: header.deadline };

@@ -140,7 +140,7 @@ impl Answering {
         let number = request.number;
         let Json(json) = request.data;
         // Copied, because a handler may keep its data for long, and the frame's buffer also holds other requests.
-        let Some(data) = self.local.hold(Bytes::copy_from_slice(json)) else {
+        let Some(data) = self.local.reserve(Bytes::copy_from_slice(json)) else {
             return self.reply(&ReceiverFrame::Busy { number });
         };
         let cancelled = CancellationToken::new();

@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_slow_receiver_does_not_slow_requests_to_others() {
     let world = World::of(2);
-    let (ran, _never) = held(world.ipc(2), false);
+    let (ran, _never) = waiting_handler(world.ipc(2), false);
     let _ran = world.greeters();
     let slow: Vec<_> = (0..200)
         .map(|_| {
@@ -78,7 +78,7 @@ async fn a_message_that_cannot_be_delivered_is_retried_with_pauses() {
 async fn a_node_that_stops_takes_no_more_messages_and_lets_go_of_its_transport() {
     let world = World::of(2);
     let ran = world.greeters();
-    let (hangs, _never) = held(world.ipc(2), false);
+    let (hangs, _never) = waiting_handler(world.ipc(2), false);
     let ipc = world.ipc(1).clone();
     let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
     until("a handler hangs", || hangs.load(Ordering::SeqCst) == 1).await;
@@ -138,7 +138,7 @@ async fn broadcasts_beyond_the_bound_are_refused_and_requests_still_work() {
 #[tokio::test(start_paused = true)]
 async fn waiting_requests_do_not_hold_up_broadcasts() {
     let world = World::of(2);
-    let (_ran, _never) = held(world.ipc(2), false);
+    let (_ran, _never) = waiting_handler(world.ipc(2), false);
     let greeted = world.greeters();
     for _ in 0..200 {
         let ipc = world.ipc(1).clone();

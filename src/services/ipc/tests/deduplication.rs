@@ -10,7 +10,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_message_that_is_sent_again_does_not_run_again_and_finds_its_answer() {
     let world = World::of(2);
-    let (ran, go) = held(world.ipc(2), false);
+    let (ran, go) = waiting_handler(world.ipc(2), false);
     let ipc = world.ipc(1).clone();
     let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
     until("it runs", || ran.load(Ordering::SeqCst) == 1).await;
@@ -32,10 +32,10 @@ async fn a_message_that_is_sent_again_does_not_run_again_and_finds_its_answer() 
 async fn the_loss_of_an_owner_is_an_error_unless_the_message_may_run_twice() {
     for idempotent in [false, true] {
         let mut world = World::of(3);
-        let (ran, _never) = held(world.ipc(2), idempotent);
-        let (again, go) = held(world.ipc(3), idempotent);
+        let (ran, _never) = waiting_handler(world.ipc(2), idempotent);
+        let (again, go) = waiting_handler(world.ipc(3), idempotent);
         // The sender decides by its own handler whether a message may run twice.
-        let _ = held(world.ipc(1), idempotent);
+        let _ = waiting_handler(world.ipc(1), idempotent);
         go.notify_one();
         let ipc = world.ipc(1).clone();
         let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
@@ -119,8 +119,8 @@ fn move_to_3(world: &mut World) {
 #[tokio::test(start_paused = true)]
 async fn a_former_owner_that_ran_a_message_answers_it_after_its_shard_has_moved() {
     let mut world = World::of(3);
-    let (ran, go) = held(world.ipc(2), false);
-    let (again, _never) = held(world.ipc(3), false);
+    let (ran, go) = waiting_handler(world.ipc(2), false);
+    let (again, _never) = waiting_handler(world.ipc(3), false);
     let ipc = world.ipc(1).clone();
     let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
     until("it runs", || ran.load(Ordering::SeqCst) == 1).await;
@@ -161,9 +161,9 @@ async fn a_message_that_never_reached_a_former_owner_runs_at_the_next_one() {
 #[tokio::test(start_paused = true)]
 async fn an_idempotent_message_goes_to_the_next_owner_if_the_former_is_out_of_reach() {
     let mut world = World::of(3);
-    let (ran, _never) = held(world.ipc(2), true);
-    let (again, go) = held(world.ipc(3), true);
-    let _ = held(world.ipc(1), true);
+    let (ran, _never) = waiting_handler(world.ipc(2), true);
+    let (again, go) = waiting_handler(world.ipc(3), true);
+    let _ = waiting_handler(world.ipc(1), true);
     go.notify_one();
     let ipc = world.ipc(1).clone();
     let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
@@ -179,8 +179,8 @@ async fn an_idempotent_message_goes_to_the_next_owner_if_the_former_is_out_of_re
 #[tokio::test(start_paused = true)]
 async fn a_former_owner_that_has_restarted_is_not_asked() {
     let mut world = World::of(3);
-    let (ran, _never) = held(world.ipc(2), false);
-    let (again, _never_either) = held(world.ipc(3), false);
+    let (ran, _never) = waiting_handler(world.ipc(2), false);
+    let (again, _never_either) = waiting_handler(world.ipc(3), false);
     let ipc = world.ipc(1).clone();
     let asked = tokio::spawn(async move { ipc.request::<u64>(shard(2), "wait", &()).await });
     until("it runs", || ran.load(Ordering::SeqCst) == 1).await;

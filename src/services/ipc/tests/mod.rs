@@ -57,9 +57,9 @@ struct Here {
 
 impl Residents for Here {
     fn runs(&self, shard: ShardId) -> Option<Epoch> {
-        let held = self.states.borrow().shards().get(&shard)?.assignment()?;
+        let assigned = self.states.borrow().shards().get(&shard)?.assignment()?;
         let rests = self.resting.lock().unwrap().contains(&shard);
-        (held.node == self.me && !rests).then_some(held.epoch)
+        (assigned.node == self.me && !rests).then_some(assigned.epoch)
     }
 
     fn has_quorum(&self) -> bool {
@@ -166,16 +166,16 @@ const fn shard(shard: u32) -> Target {
 }
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
+    let wait = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
+    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
 }
 
 /// Registers a handler that counts its runs, and waits for a notification.
-fn held(ipc: &Ipc, idempotent: bool) -> (Arc<AtomicUsize>, Arc<Notify>) {
+fn waiting_handler(ipc: &Ipc, idempotent: bool) -> (Arc<AtomicUsize>, Arc<Notify>) {
     let (ran, go) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let (counted, waits) = (Arc::clone(&ran), Arc::clone(&go));
     let handler = move |_: Call, (): ()| {

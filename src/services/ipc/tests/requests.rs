@@ -139,7 +139,7 @@ async fn a_request_follows_its_shard_to_the_next_owner() {
 #[tokio::test(start_paused = true)]
 async fn no_answer_is_an_error_by_the_deadline_that_says_whether_the_handler_may_have_run() {
     let mut world = World::of(2);
-    let (_ran, _never) = held(world.ipc(2), false);
+    let (_ran, _never) = waiting_handler(world.ipc(2), false);
     let options = RequestOptions { timeout: Duration::from_secs(3) };
     let ask = async |world: &World| {
         let began = tokio::time::Instant::now();

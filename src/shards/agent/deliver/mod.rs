@@ -374,7 +374,7 @@ impl Deliverer {
     fn read_backlog_limits(&mut self) -> Sequence {
         let buffer = ReplayBuffer::of(self.guild_counter.totals().guilds)
             .min(self.role.received.buffer_limit());
-        self.guilds.hold_at_most(buffer.half());
+        self.guilds.limit_checkpoint_delay(buffer.half());
         self.backlog.note_kept(KeptByDiscord { buffer, named: self.role.received.named() });
         self.backlog.read_limits(self.window.position(self.tracker.handled()))
     }

@@ -54,7 +54,7 @@ impl Halts {
             .stopped
             .iter()
             .filter(|(shard, (epoch, _))| {
-                state.shard(**shard).is_none_or(|held| held.epoch() != Some(*epoch))
+                state.shard(**shard).is_none_or(|record| record.epoch() != Some(*epoch))
             })
             .map(|(shard, _)| *shard)
             .collect();
@@ -80,7 +80,7 @@ impl Halts {
 impl Agent {
     /// Handles a fatal close code: stops the shard, and halts identifies in the whole cluster.
     pub(in crate::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
-        let key = self.running.get(&shard).map(|held| held.key);
+        let key = self.running.get(&shard).map(|running| running.key);
         if is_replaced(&self.raft, key) {
             return;
         }
@@ -144,14 +144,14 @@ impl Agent {
     pub(in crate::agent) fn keep_halted(
         &mut self,
         shard: ShardId,
-        mut held: RunningShard,
+        mut running: RunningShard,
         fatal: FatalClose,
     ) {
-        let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
+        let seen = running.seen(shard, Instant::now(), self.options.shard_timeout);
         self.options.registry.halt(shard);
-        self.halts.add(held.epoch, seen);
+        self.halts.add(running.epoch, seen);
         if !shard.is_side() {
-            self.tell_dead(held.shared, fatal.advice(self.options.learns_intents));
+            self.tell_dead(running.shared, fatal.advice(self.options.learns_intents));
         }
     }
 }

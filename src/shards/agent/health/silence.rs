@@ -183,10 +183,10 @@ mod tests {
         }
 
         fn reconnect(&mut self, shard: u32, others: &[(u32, u64)]) {
-            let held = self.seen.insert(ShardId(shard), None).unwrap();
+            let before = self.seen.insert(ShardId(shard), None).unwrap();
             assert_eq!(self.pass(2, others), []);
             // RESUMED is an event too.
-            self.seen.insert(ShardId(shard), held.map(|seen| Sequence(seen.0 + 1)));
+            self.seen.insert(ShardId(shard), before.map(|seen| Sequence(seen.0 + 1)));
         }
     }
 

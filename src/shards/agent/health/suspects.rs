@@ -12,33 +12,33 @@ use apolo_discord::gateway::ConnectionPhase;
 impl Agent {
     pub(in crate::agent) fn look_for_suspects(&mut self, now: Instant) {
         self.name_the_flapping(now);
-        let said = |held: &RunningShard| {
-            (held.status.borrow().phase == ConnectionPhase::Connected)
-                .then(|| held.received.sequence())
+        let said = |running: &RunningShard| {
+            (running.status.borrow().phase == ConnectionPhase::Connected)
+                .then(|| running.received.sequence())
         };
-        let running: BTreeMap<_, _> =
-            self.running.iter().map(|(shard, held)| (*shard, said(held))).collect();
-        self.silence.observe(now, &running);
+        let sequences: BTreeMap<_, _> =
+            self.running.iter().map(|(shard, running)| (*shard, said(running))).collect();
+        self.silence.observe(now, &sequences);
         for shard in self.silence.take_silent(now, self.options.shard_timeout) {
             warn!(
                 shard = shard.0,
                 "connected, but without events for SHARD_TIMEOUT, while other shards receive some; restarting the shard"
             );
             metrics::counter!("apolo_shards_silent_total").increment(1);
-            if let Some(held) = self.running.get(&shard) {
-                held.stop.cancel();
+            if let Some(running) = self.running.get(&shard) {
+                running.stop.cancel();
             }
         }
     }
 
     fn name_the_flapping(&mut self, now: Instant) {
-        for (shard, held) in &mut self.running {
-            let connected = held.status.borrow().phase == ConnectionPhase::Connected;
-            let found = held.flapping.observe(now, connected);
-            let was = std::mem::replace(&mut held.flapping.found, found.is_some());
+        for (shard, running) in &mut self.running {
+            let connected = running.status.borrow().phase == ConnectionPhase::Connected;
+            let found = running.flapping.observe(now, connected);
+            let was = std::mem::replace(&mut running.flapping.found, found.is_some());
             match (was, found) {
                 (false, Some(count)) => {
-                    let why = held.status.borrow().last_disconnect.clone();
+                    let why = running.status.borrow().last_disconnect.clone();
                     let why = why.as_deref().unwrap_or("unknown");
                     warn!(shard = shard.0, count, why, "the shard keeps reconnecting");
                 }

@@ -47,11 +47,11 @@ impl FinalReports {
     pub(in crate::agent) fn forget_the_settled(&mut self, state: &State) {
         self.words.retain(|shard, word| {
             let known = state.shard(*shard);
-            let held = known.filter(|known| known.epoch() == Some(word.report.epoch));
-            if let Some(held) = held {
-                word.uncommitted.forget_the_settled(held, state.guild_counts().get(shard));
+            let record = known.filter(|known| known.epoch() == Some(word.report.epoch));
+            if let Some(record) = record {
+                word.uncommitted.forget_the_settled(record, state.guild_counts().get(shard));
             }
-            held.is_some()
+            record.is_some()
         });
     }
 

@@ -26,15 +26,15 @@ impl Agent {
     /// The guild counts that are not committed yet.
     fn counted(&self, state: &State) -> Vec<GuildCountReport> {
         let mut reports = Vec::new();
-        for (shard, held) in &self.running {
+        for (shard, running) in &self.running {
             let Some(committed) = state.shard(*shard) else { continue };
-            if committed.epoch() != Some(held.epoch) {
+            if committed.epoch() != Some(running.epoch) {
                 continue;
             }
             let committed_counts = state.guild_counts().get(shard);
-            let mut uncommitted = held.uncommitted();
+            let mut uncommitted = running.uncommitted();
             uncommitted.forget_the_settled(committed, committed_counts);
-            reports.extend(uncommitted.reports(*shard, held.epoch, committed_counts));
+            reports.extend(uncommitted.reports(*shard, running.epoch, committed_counts));
         }
         reports
     }
@@ -54,16 +54,16 @@ impl Agent {
         let AgentOptions { health_check_interval, shard_timeout, .. } = self.options;
         let mut reports = Vec::new();
         let mut dead = Vec::new();
-        for (shard, held) in &mut self.running {
+        for (shard, running) in &mut self.running {
             let Some(committed) = state.shard(*shard) else {
                 continue;
             };
-            held.uncommitted().forget_the_settled(committed, state.guild_counts().get(shard));
-            let seen = held.seen(*shard, now, shard_timeout);
-            if seen.status == ShardStatus::Dead && !held.told_dead && !shard.is_side() {
-                held.told_dead = true;
+            running.uncommitted().forget_the_settled(committed, state.guild_counts().get(shard));
+            let seen = running.seen(*shard, now, shard_timeout);
+            if seen.status == ShardStatus::Dead && !running.told_dead && !shard.is_side() {
+                running.told_dead = true;
                 dead.push((
-                    Arc::clone(&held.shared),
+                    Arc::clone(&running.shared),
                     "no connection for longer than SHARD_TIMEOUT",
                 ));
                 warn!(
@@ -72,7 +72,7 @@ impl Agent {
                 );
                 metrics::counter!("apolo_shards_dead_total").increment(1);
             }
-            let fits = committed.epoch() == Some(held.epoch);
+            let fits = committed.epoch() == Some(running.epoch);
             let due = super::due(&seen, committed, UnixMillis::now(), health_check_interval);
             if fits {
                 reports.extend(due);
@@ -89,7 +89,8 @@ impl Agent {
     /// Replaces the reports that wait at the leader with empty ones. They say that the shards are running, and could be
     /// committed after the report that they have stopped.
     fn withdraw_reports(&self, state: &State) {
-        let empty = self.running.iter().map(|(shard, held)| ShardReport::new(*shard, held.epoch));
+        let empty =
+            self.running.iter().map(|(shard, running)| ShardReport::new(*shard, running.epoch));
         let is_owned =
             |it: &ShardReport| state.shard(it.shard).and_then(Shard::epoch) == Some(it.epoch);
         self.reports.send_replace(Arc::new(empty.filter(is_owned).collect()));
@@ -99,9 +100,9 @@ impl Agent {
     /// Tells the next owners which shards have stopped in an orderly way. If this fails, they mark some events as
     /// redelivered that are not.
     async fn tell_that_they_stopped(&self, state: &State) {
-        let stopped = self.running.iter().filter_map(|(shard, held)| {
-            let committed = state.shard(*shard).filter(|it| it.epoch() == Some(held.epoch))?;
-            let progress = *held.progress.lock().unpoisoned();
+        let stopped = self.running.iter().filter_map(|(shard, running)| {
+            let committed = state.shard(*shard).filter(|it| it.epoch() == Some(running.epoch))?;
+            let progress = *running.progress.lock().unpoisoned();
             super::stopped(*shard, &progress, committed)
         });
         let stopped: Vec<_> = stopped.collect();

@@ -68,9 +68,9 @@ impl Agent {
     /// Asks the other nodes for the guilds that the guild copies lack, for example after a failover.
     pub(super) fn fetch_missing_copies(&mut self, state: &State) {
         let Some(copies) = &self.copies else { return };
-        for (shard, held) in &mut self.running {
+        for (shard, running) in &mut self.running {
             let session = state.shard(*shard).and_then(|it| it.session());
-            held.fetch(copies, session);
+            running.fetch(copies, session);
         }
     }
 
@@ -79,13 +79,13 @@ impl Agent {
         loop {
             let state = Arc::clone(&self.raft.cluster_states().borrow());
             self.fetch_missing_copies(&state);
-            for held in self.running.values_mut() {
-                if state.nodes().len() == 1 || !held.delays_handoff(Instant::now()) {
-                    held.stop.cancel();
+            for running in self.running.values_mut() {
+                if state.nodes().len() == 1 || !running.delays_handoff(Instant::now()) {
+                    running.stop.cancel();
                 }
             }
             self.follow_checkpoints(&state);
-            if self.running.values().all(|held| held.stop.is_cancelled()) {
+            if self.running.values().all(|running| running.stop.is_cancelled()) {
                 return;
             }
             sleep(STOP_LOOKS_EVERY).await;
@@ -105,7 +105,7 @@ impl Agent {
         let seen: BTreeMap<ShardId, ShardObservation> = self
             .running
             .iter_mut()
-            .map(|(shard, held)| (*shard, held.survey(*shard, now)))
+            .map(|(shard, running)| (*shard, running.survey(*shard, now)))
             .collect();
         let lacking = seen.values().filter(|seen| seen.lacking_since.is_some()).count();
         gauge!("apolo_guild_copies_lacking").set(lacking as f64);
@@ -127,26 +127,26 @@ impl Agent {
         let Some(committed) = state.shard(shard) else { return };
         let Some(config) = state.config_of(shard) else { return };
         let options = self.connection(shard, config, committed, committed.checkpoint().session);
-        let Some(held) = self.running.get_mut(&shard) else { return };
-        let Some(filler) = held.shared.guilds.filler() else { return };
+        let Some(running) = self.running.get_mut(&shard) else { return };
+        let Some(filler) = running.shared.guilds.filler() else { return };
         let permit = Permit::new(Arc::clone(&self.options.permits));
         // Without a session to resume, the connector identifies.
         let options = apolo_discord::gateway::GatewayOptions { resume: None, ..options };
         let (connector, handles) = Connector::new(options, Arc::new(permit.clone()))
             .expect("the gateway's URL was admitted when the node started");
-        let withdraw = held.stop.child_token();
+        let withdraw = running.stop.child_token();
         let survey = Survey {
             connector,
             feed: handles.feed,
-            guilds: held.shared.guilds.clone(),
+            guilds: running.shared.guilds.clone(),
             filler,
             permit: permit.clone(),
-            own: held.status.clone(),
-            fence: held.shared.fence.clone(),
+            own: running.status.clone(),
+            fence: running.shared.fence.clone(),
             stop: withdraw.clone(),
         };
         let task = self.options.bots.spawn(survey.run());
-        held.surveyed.running = Some(Running { began: now, permit, withdraw, task });
+        running.surveyed.running = Some(Running { began: now, permit, withdraw, task });
     }
 }
 

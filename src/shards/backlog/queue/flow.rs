@@ -48,7 +48,7 @@ impl EventQueue {
 
     /// Whether the queue's process has read nothing for so long that a full backlog should stop waiting for that process.
     pub(in crate::backlog) fn blocks(&self, now: Instant) -> bool {
-        self.is_held() && self.bytes > 0 && now >= self.heard + BLOCKS_FOR
+        self.is_pinned() && self.bytes > 0 && now >= self.heard + BLOCKS_FOR
     }
 
     pub(in crate::backlog) fn flow(&self, now: Instant) -> BacklogFlow {

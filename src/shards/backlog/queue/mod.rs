@@ -276,7 +276,7 @@ impl EventQueue {
     }
 
     /// Whether a process's cache depends on each event, so that none may be dropped.
-    pub(super) const fn is_held(&self) -> bool {
+    pub(super) const fn is_pinned(&self) -> bool {
         self.reader.is_some() || self.is_claimed && self.gap.is_none()
     }
 
@@ -297,7 +297,7 @@ impl EventQueue {
         if self.entries.is_empty() {
             self.heard = now;
         }
-        if matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) && !self.is_held() {
+        if matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) && !self.is_pinned() {
             // The next process gets these from the guild copy. The entry only marks earlier changes as superseded.
             entry.raw = None;
             self.gap = Some(entry.position);

@@ -59,11 +59,11 @@ impl Opening {
     /// The guilds that the bot is in before the process's first event, each with the point at which to show it. A guild
     /// whose first waiting change is a join is left out, and a guild with a waiting leave is included.
     ///
-    /// `held` are the guilds in the guild copy after [`taken`](Self::taken). `unavailable` are the guilds that the
+    /// `stored` are the guilds in the guild copy after [`taken`](Self::taken). `unavailable` are the guilds that the
     /// cluster knows only by their ids.
     pub fn list(
         &self,
-        held: Vec<GuildId>,
+        stored: Vec<GuildId>,
         unavailable: impl Iterator<Item = GuildId>,
     ) -> Vec<ListedGuild> {
         let shown = |guild| {
@@ -71,7 +71,7 @@ impl Opening {
             (guild, Some(first.unwrap_or_else(|| self.taken.sequence.next())))
         };
         let mut guilds: BTreeMap<_, _> = unavailable.map(|guild| (guild, None)).collect();
-        guilds.extend(held.into_iter().chain(self.left.iter().copied()).map(shown));
+        guilds.extend(stored.into_iter().chain(self.left.iter().copied()).map(shown));
         guilds.extend(self.awaited.iter().map(|guild| (*guild, None)));
         let joins = |guild: &GuildId| self.firsts.get(guild).is_some_and(|(_, joins)| *joins);
         guilds.retain(|guild, _| self.bot_shard.has(*guild) && !joins(guild));

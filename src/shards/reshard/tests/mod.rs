@@ -43,15 +43,15 @@ impl Leader {
     fn new(allows_repeats: bool) -> Self {
         let (mut state, now) = (with_side_set(), Instant::now());
         // So many guilds have Discord's largest buffer.
-        let counted = |(shard, held): (_, &apolo_consensus::state::Shard)| ShardReport {
-            health: Some(ShardHealth { guild_count: 1_000, ..held.health() }),
-            ..ShardReport::new(shard, held.epoch().unwrap())
+        let counted = |(shard, record): (_, &apolo_consensus::state::Shard)| ShardReport {
+            health: Some(ShardHealth { guild_count: 1_000, ..record.health() }),
+            ..ShardReport::new(shard, record.epoch().unwrap())
         };
         let reports = state.all_shards().map(counted).collect();
         state.apply(LogIndex(state.applied().0 + 1), Command::Report(reports));
-        let sample = |(shard, held): (_, &apolo_consensus::state::Shard)| ShardSample {
+        let sample = |(shard, record): (_, &apolo_consensus::state::Shard)| ShardSample {
             shard,
-            epoch: held.epoch().unwrap(),
+            epoch: record.epoch().unwrap(),
             run: 1,
             before: 0,
             events: Vec::new(),

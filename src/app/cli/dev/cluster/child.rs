@@ -182,20 +182,20 @@ pub(super) fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let places = u32::from((PORT_END - PORT_FIRST) / PORTS_APART);
     let spread = u16::try_from(process::id() % places).unwrap_or(0) * PORTS_APART;
     let ports = (PORT_FIRST + spread..PORT_END).chain(PORT_FIRST..PORT_FIRST + spread);
-    let mut held = Vec::with_capacity(count);
+    let mut bound = Vec::with_capacity(count);
     for port in ports.chain(std::iter::repeat_n(0, count)) {
-        if held.len() == count {
+        if bound.len() == count {
             break;
         }
-        held.extend(hold(port));
+        bound.extend(bind_port(port));
     }
-    if held.len() < count {
+    if bound.len() < count {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    held.iter().map(|(tcp, _)| tcp.local_addr()).collect()
+    bound.iter().map(|(tcp, _)| tcp.local_addr()).collect()
 }
 
-fn hold(port: u16) -> Option<(TcpListener, UdpSocket)> {
+fn bind_port(port: u16) -> Option<(TcpListener, UdpSocket)> {
     let tcp = TcpListener::bind(("127.0.0.1", port)).ok()?;
     let udp = UdpSocket::bind(tcp.local_addr().ok()?).ok()?;
     Some((tcp, udp))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{child::Child, table::held, verdict::connected};
+use super::{child::Child, table::owned_shards, verdict::connected};
 use crate::app::cli::CommandFailure;
 use apolo_ports::api::StatusView;
 use apolo_simulator::{ChatLink, Truth};
@@ -54,7 +54,7 @@ impl Deaths {
         while let Some((child, status)) = first_ended(children) {
             let how = if status.code().is_some() { "has ended" } else { "was killed" };
             chat.note("down", &format!("{} {how}", child.name));
-            lines.push(self.died(child, status, held(view, &child.name), truth, now));
+            lines.push(self.died(child, status, owned_shards(view, &child.name), truth, now));
         }
         for child in children {
             if self.again.get(&child.name).is_some_and(|at| *at <= now) {

@@ -89,7 +89,7 @@ pub(super) fn sum(truth: &Truth, verdict: &DeliveryVerdict, total: usize, rate: 
 }
 
 /// How many shards the node with this name owns.
-pub(super) fn held(view: Option<&StatusView>, name: &str) -> usize {
+pub(super) fn owned_shards(view: Option<&StatusView>, name: &str) -> usize {
     let owned = |row: &&ShardRow| row.node.as_deref() == Some(name);
     view.map_or(0, |view| view.shards.iter().filter(owned).count())
 }

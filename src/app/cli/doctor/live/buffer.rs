@@ -50,7 +50,7 @@ async fn leave_unacknowledged(
     count: usize,
 ) -> Result<Overflow, String> {
     session.confirm_events().await?;
-    let after = session.hold(u64::MAX);
+    let after = session.freeze_named(u64::MAX);
     session.asked_at = None;
     let made = session.make_events(count, session.source).await;
     let (events, asked_at) = (session.last() - after, session.asked_at.map(|it| it - after));

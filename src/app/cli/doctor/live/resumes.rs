@@ -29,7 +29,7 @@ const LOSES_EVENTS: &str = "report this to apolo's maintainers: a failover can l
 
 /// Finds out whether requests for members make events that Discord replays. Otherwise the user has to make some.
 pub(super) async fn replays_answers(session: &mut TrialSession<'_>) -> Result<bool, String> {
-    let after = session.hold(BEHIND_MAX);
+    let after = session.freeze_named(BEHIND_MAX);
     session.make_events(REPLAYED_EVENTS / 2, EventSource::Requests).await?;
     let is_refused = matches!(session.replay(after, None).await?, Replay::Refused(_));
     // A refusal says nothing about the kind of events, and the next trial reports it.
@@ -63,7 +63,7 @@ async fn name_older_event(
     session: &mut TrialSession<'_>,
     span: Duration,
 ) -> Result<usize, Interruption> {
-    session.hold(BEHIND_MAX);
+    session.freeze_named(BEHIND_MAX);
     let events = session.make_events(REPLAYED_EVENTS, session.source).await?;
     if events > 0 {
         session.listen_until(Instant::now() + span).await?;
@@ -85,7 +85,7 @@ pub(super) async fn behind_heartbeat(session: &mut TrialSession<'_>) -> Result<F
 
 /// The same for the number in an earlier RESUME.
 pub(super) async fn behind_resume(session: &mut TrialSession<'_>) -> Result<Finding, String> {
-    let after = session.hold(u64::MAX);
+    let after = session.freeze_named(u64::MAX);
     if session.make_events(REPLAYED_EVENTS, session.source).await? == 0 {
         return Ok(Finding::skipped("trim", NO_EVENTS));
     }
@@ -100,7 +100,7 @@ pub(super) async fn behind_resume(session: &mut TrialSession<'_>) -> Result<Find
 
 /// A node restarts, or its machine boots.
 pub(super) async fn after_absence(session: &mut TrialSession<'_>) -> Result<Finding, String> {
-    let after = session.hold(u64::MAX);
+    let after = session.freeze_named(u64::MAX);
     session.make_events(REPLAYED_EVENTS, session.source.without_waiting()).await?;
     let span: Duration = session.heartbeat_interval().mul_f64(AWAY_FOR_INTERVALS);
     session.leave().await;
@@ -122,7 +122,7 @@ pub(super) async fn from_other_address(
             "add --resume-proxy to try a RESUME from another address",
         ));
     }
-    let after = session.hold(u64::MAX);
+    let after = session.freeze_named(u64::MAX);
     session.make_events(REPLAYED_EVENTS, session.source.without_waiting()).await?;
     let replay = session.replay(after, proxy).await?;
     let fix =

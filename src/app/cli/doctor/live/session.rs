@@ -123,7 +123,7 @@ pub(super) struct TrialSession<'a> {
     unacknowledged: u32,
     sequence: Option<u64>,
     /// Set while heartbeats name an older event: that one, and how far it may be behind.
-    held: Option<(u64, u64)>,
+    frozen: Option<(u64, u64)>,
     /// The last event before the first op 1.
     pub(super) asked_at: Option<u64>,
     requests: u32,
@@ -180,7 +180,7 @@ impl<'a> TrialSession<'a> {
 
     /// The event that the last heartbeat has named, or that the next one will.
     pub(super) fn named(&self) -> u64 {
-        self.held.map_or_else(|| self.last(), |(named, _)| named)
+        self.frozen.map_or_else(|| self.last(), |(named, _)| named)
     }
 
     pub(super) fn heartbeat_interval(&self) -> Duration {
@@ -188,8 +188,8 @@ impl<'a> TrialSession<'a> {
     }
 
     /// Lets heartbeats name the present last event, as long as it is at most so far behind. Returns that event.
-    pub(super) fn hold(&mut self, behind_max: u64) -> u64 {
-        self.held = Some((self.last(), behind_max));
+    pub(super) fn freeze_named(&mut self, behind_max: u64) -> u64 {
+        self.frozen = Some((self.last(), behind_max));
         self.last()
     }
 
@@ -320,7 +320,7 @@ impl<'a> TrialSession<'a> {
             heartbeat: None,
             unacknowledged: 0,
             sequence: None,
-            held: None,
+            frozen: None,
             asked_at: None,
             requests: 0,
             user: String::new(),
@@ -407,7 +407,7 @@ impl<'a> TrialSession<'a> {
         self.heartbeat = self.heartbeat.map(|(every, _)| (every, Instant::now() + every));
         self.unacknowledged += 1;
         let last = self.last();
-        if let Some((named, behind_max)) = &mut self.held {
+        if let Some((named, behind_max)) = &mut self.frozen {
             *named = last.saturating_sub(*behind_max).max(*named);
         }
         self.socket.send(HEARTBEAT, json!(self.sequence.map(|_| self.named()))).await

@@ -128,13 +128,14 @@ pub(in crate::app::cli) async fn beside<T>(
 ) -> Result<T, CommandFailure> {
     let Some(bot) = bot else { return nodes.await };
     let signals = catch_bot_signals(stop)?;
-    let (bot, holding) = (bot.clone().with_signals(signals.clone()), bot.last_call.hold());
+    let (bot, open_ports) =
+        (bot.clone().with_signals(signals.clone()), bot.last_call.keep_ports_open());
     let nodes = async {
         let _ended = bot.last_call.begun.drop_guard_ref();
         nodes.await
     };
     let running = async {
-        let _ended = (stop.drop_guard_ref(), holding);
+        let _ended = (stop.drop_guard_ref(), open_ports);
         // The chat and `apolo deploy` deploy, so SIGHUP ends the run.
         let hangup = async {
             signals.deploy.notified().await;

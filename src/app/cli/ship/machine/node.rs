@@ -190,7 +190,7 @@ impl OwnNode {
     pub(super) async fn stop(&mut self, stop: BotStop) -> Result<(), String> {
         self.reporter.doing("stopping the bot").await;
         if stop != BotStop::ByTheOwner {
-            self.hold_stop().await?;
+            self.lock_stop().await?;
         }
         let client = self.change(&["stop"]).await?;
         stop::until_stopped(&client).await.map(drop).map_err(|it| it.message())
@@ -264,7 +264,7 @@ impl OwnNode {
     }
 
     /// Tells the node that the next stop is this run's. If the bot is stopped already, that may be the owner's stop.
-    async fn hold_stop(&mut self) -> Result<(), String> {
+    async fn lock_stop(&mut self) -> Result<(), String> {
         let now = self.look().await?;
         let switches = now.switches + u32::from(!now.is_stopped);
         let stop = ShipStop { node: now.own_id, switches };
@@ -273,7 +273,7 @@ impl OwnNode {
             return Ok(());
         }
         self.stop_lock = None;
-        match stop.hold(&data_dir) {
+        match stop.lock(&data_dir) {
             Ok(lock) => self.stop_lock = Some(lock),
             // A full disk must not prevent the way back.
             Err(error) => {

@@ -121,12 +121,12 @@ impl DoubtedClaims {
 
 /// The fencing number and the status of each claim.
 pub(super) fn claim_statuses(state: &State) -> Vec<(Epoch, ClaimStatus)> {
-    state.claims().held().map(|claim| (claim.epoch, claim.status)).collect()
+    state.claims().granted().map(|claim| (claim.epoch, claim.status)).collect()
 }
 
 /// The newest claim that has replaced one of a lost node.
 pub(super) fn last_failover(state: &State) -> Option<Epoch> {
-    state.claims().held().filter(|claim| claim.follows_loss).map(|claim| claim.epoch).max()
+    state.claims().granted().filter(|claim| claim.follows_loss).map(|claim| claim.epoch).max()
 }
 
 /// The age of the bot's last sign of life. `None` while one of its shards gets no events.
@@ -134,7 +134,7 @@ pub(super) fn bot_silence(state: &State, nodes: &[ObservedNode]) -> Option<Durat
     let claims = state.claims();
     // In a deploy, the old process answers while the new one loads.
     let is_assisted = claims.waiting().iter().any(|it| it.request == ClaimRequest::Fallback);
-    let silences = claims.held().filter_map(|claim| {
+    let silences = claims.granted().filter_map(|claim| {
         if !claim.is_resumable || claim.status != ClaimStatus::Connected {
             return (is_assisted && !claim.is_resumable).then_some(Duration::ZERO);
         }

@@ -237,24 +237,24 @@ fn a_leaderboard_is_in_order_and_gone_with_its_last_member() {
 #[test]
 fn a_locks_token_grows_with_every_acquisition_and_one_holds_it_at_a_time() {
     let mut state = KvState::default();
-    let held = |token| KvOutcome::Held { token };
+    let locked = |token| KvOutcome::Locked { token };
 
-    assert_eq!(state.one(0, acquire("one", 100)), held(1));
+    assert_eq!(state.one(0, acquire("one", 100)), locked(1));
     let taken = KvRefusal::Taken { holder: "one".into(), for_ms: 40 };
     assert_eq!(state.one(60, acquire("two", 100)), KvOutcome::Refused(taken));
-    assert_eq!(state.one(60, acquire("one", 100)), held(1), "asked again, it is told again");
+    assert_eq!(state.one(60, acquire("one", 100)), locked(1), "asked again, it is told again");
     let renew = |token| KvOperation::Renew { path: path("lock"), token, ttl_ms: 100 };
-    assert_eq!(state.one(150, renew(1)), held(1));
+    assert_eq!(state.one(150, renew(1)), locked(1));
     assert_eq!(state.revision(), 1, "a renewal is no change");
     // The lock expires at 250, which takes revision 2.
-    assert_eq!(state.one(250, acquire("two", 100)), held(3));
+    assert_eq!(state.one(250, acquire("two", 100)), locked(3));
 
-    let not_held = KvOutcome::Refused(KvRefusal::NotHeld { token: 1 });
+    let refused = KvOutcome::Refused(KvRefusal::NotHeld { token: 1 });
     let release = |token| KvOperation::Release { path: path("lock"), token };
-    assert_eq!(state.one(260, renew(1)), not_held);
-    assert_eq!(state.one(260, release(1)), not_held);
+    assert_eq!(state.one(260, renew(1)), refused);
+    assert_eq!(state.one(260, release(1)), refused);
     assert_eq!(state.one(260, release(3)), KvOutcome::Changed { revision: 4 });
-    assert_eq!(state.one(260, acquire("one", 100)), held(5));
+    assert_eq!(state.one(260, acquire("one", 100)), locked(5));
 }
 
 #[test]
@@ -366,8 +366,8 @@ fn a_watch_from_a_compacted_revision_fails_with_the_oldest_available_one() {
 #[test]
 fn after_a_recovery_no_token_is_given_that_others_may_have_given() {
     let mut state = KvState::default();
-    let held = |token| KvOutcome::Held { token };
-    assert_eq!(state.one(0, acquire("one", 100)), held(1));
+    let locked = |token| KvOutcome::Locked { token };
+    assert_eq!(state.one(0, acquire("one", 100)), locked(1));
     let mut survivor = state.clone();
     for nth in 2..50 {
         state.one(nth * 200, acquire("two", 100));
@@ -376,7 +376,7 @@ fn after_a_recovery_no_token_is_given_that_others_may_have_given() {
     survivor.leap();
 
     let after = survivor.one(200, acquire("three", 100));
-    let KvOutcome::Held { token } = after else { panic!("{after:?}") };
+    let KvOutcome::Locked { token } = after else { panic!("{after:?}") };
     assert!(token > state.revision(), "{token}");
     assert_eq!(survivor.changes(2).err(), Some(Compacted { oldest: token - 1 }));
 }

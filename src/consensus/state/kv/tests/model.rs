@@ -190,7 +190,7 @@ impl Model {
         let holder = format!("m{h}");
         let end = Some(self.now + ttl);
         match (self.keys.get_mut(&key(k)), outcome) {
-            (None, KvOutcome::Held { token }) => {
+            (None, KvOutcome::Locked { token }) => {
                 let last = self.tokens.iter().max().copied().unwrap_or(0);
                 assert!(*token > last, "token {token} after {last}");
                 self.tokens.push(*token);
@@ -198,8 +198,8 @@ impl Model {
                 true
             }
             (None, _) => true,
-            (Some((Thing::Lock(its, held), until)), _) if *its == holder => {
-                assert_eq!(*outcome, KvOutcome::Held { token: *held });
+            (Some((Thing::Lock(its, its_token), until)), _) if *its == holder => {
+                assert_eq!(*outcome, KvOutcome::Locked { token: *its_token });
                 *until = end;
                 true
             }

@@ -111,11 +111,11 @@ fn nothing_is_seen_of_a_restore_before_it_finishes() {
         (state.revision(), state.bytes(), state.value("own"), state.value("a")),
         (before.revision(), before.bytes(), Some(&b"1"[..]), None)
     );
-    assert!(state.held_bytes() > state.bytes());
+    assert!(state.stored_bytes() > state.bytes());
     state.one(0, put("own", b"2"));
     state.step(0, RestoreStep::Finish(ID)).unwrap();
     assert_eq!((state.value("own"), state.value("a")), (None, Some(&b"1"[..])));
-    assert_eq!(state.held_bytes(), state.bytes());
+    assert_eq!(state.stored_bytes(), state.bytes());
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn tokens_grow_over_a_restore_whichever_cluster_gave_them() {
         let there = source.one(1_000, acquire("holder", 1));
         let own =
             state.one(0, KvOperation::Acquire { path: path("own"), holder: "x".into(), ttl_ms: 9 });
-        let (KvOutcome::Held { token: there }, KvOutcome::Held { token: own }) = (there, own)
+        let (KvOutcome::Locked { token: there }, KvOutcome::Locked { token: own }) = (there, own)
         else {
             panic!("they are free");
         };
@@ -152,7 +152,7 @@ fn tokens_grow_over_a_restore_whichever_cluster_gave_them() {
         let done = state.restored(0, &source, true);
         let next = state.one(0, acquire("other", 1_000));
 
-        let KvOutcome::Held { token } = next else { panic!("nobody holds it: {next:?}") };
+        let KvOutcome::Locked { token } = next else { panic!("nobody holds it: {next:?}") };
         assert!(token > there + LEAST_GAP && token > own + LEAST_GAP, "{token} {there} {own}");
         assert!(token > done.revision);
     }
@@ -161,12 +161,12 @@ fn tokens_grow_over_a_restore_whichever_cluster_gave_them() {
 #[test]
 fn a_lock_stays_held_over_a_restore() {
     let mut state = KvState::default();
-    let held = state.one(0, acquire("holder", 60_000));
+    let locked = state.one(0, acquire("holder", 60_000));
 
     let done = state.restored(0, &source(), false);
 
     assert_eq!((done.locks, done.replaced), (1, 0), "a lock alone is no reason to refuse");
-    assert_eq!(state.one(0, acquire("holder", 60_000)), held);
+    assert_eq!(state.one(0, acquire("holder", 60_000)), locked);
     assert!(matches!(state.one(0, acquire("other", 1)), KvOutcome::Refused(_)));
 }
 
@@ -243,7 +243,7 @@ fn a_restore_that_does_not_end_leaves_nothing_behind() {
     state.leap();
     assert_eq!(state.step(0, RestoreStep::Finish(ID)), refused, "revisions were left out");
 
-    assert_eq!((state.held_bytes(), state.next_due()), (0, None));
+    assert_eq!((state.stored_bytes(), state.next_due()), (0, None));
     assert_eq!(state.table, empty.table);
 }
 
@@ -260,7 +260,7 @@ fn a_restore_that_differs_from_its_plan_is_refused() {
         let mut state = KvState::default();
         state.stage(0, &plan, &chunks);
         assert_eq!(state.step(0, RestoreStep::Finish(ID)), Err(RestoreRefusal::Differs));
-        assert_eq!(state.held_bytes(), 0);
+        assert_eq!(state.stored_bytes(), 0);
     }
 
     let mut state = KvState::default();
@@ -332,7 +332,7 @@ fn a_restore_keeps_within_the_limit_of_all() {
     let full = (0..2_000).map(|nth| state.step(0, chunk(nth, &[value(nth)]))).find(Result::is_err);
 
     assert_eq!(full, Some(Err(RestoreRefusal::Full { limit: TOTAL_BYTES_MAX })));
-    assert_eq!(state.held_bytes(), 0);
+    assert_eq!(state.stored_bytes(), 0);
 }
 
 #[test]

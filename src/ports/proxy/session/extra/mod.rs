@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::{
-    CHECK_EVERY, HELD_COMMANDS_MAX, SILENT,
+    BUFFERED_COMMANDS_MAX, CHECK_EVERY, SILENT,
     calls::{Calls, is_voice_command, joins_call},
     commands::{CommandQueues, MemberAnswers, ShownPresence},
     feed::ShardFeed,
@@ -194,7 +194,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let has_guilds = self.unread.is_empty() && self.has_read_ready();
         let has_all = match self.ready_at {
             Some(_) => has_guilds && self.queue.is_empty(),
-            None => self.queue.held_back().next().is_none(),
+            None => self.queue.delayed().next().is_none(),
         };
         Ok(is_next
             && has_all
@@ -241,7 +241,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         self.has_joined_call
             || self.commands.has_asked_for_more()
             || wants_members && !self.client.role.has_session()
-            || self.queue.held_back().any(is_needed)
+            || self.queue.delayed().any(is_needed)
     }
 
     fn command(&mut self, command: Command) {
@@ -253,7 +253,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             || needs_session && !role.has_session();
         self.has_joined_call |= is_voice;
         match command {
-            _ if waits && self.connection.commands.len() < HELD_COMMANDS_MAX => {
+            _ if waits && self.connection.commands.len() < BUFFERED_COMMANDS_MAX => {
                 self.connection.commands.push(command);
             }
             Command::Presence(presence) => {

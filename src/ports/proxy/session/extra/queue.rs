@@ -82,7 +82,7 @@ impl UpdateQueue {
     }
 
     /// The events that wait for the client's ready listeners.
-    pub(super) fn held_back(&self) -> impl Iterator<Item = &WaitingEvent> {
+    pub(super) fn delayed(&self) -> impl Iterator<Item = &WaitingEvent> {
         self.missed.iter().chain(self.waiting.iter().map(|(_, update)| update)).filter_map(event_of)
     }
 
@@ -94,7 +94,7 @@ impl UpdateQueue {
                 "INTERACTION_CREATE" => true,
                 // discord.py would discard the join of a member that a chunk has shown.
                 "GUILD_MEMBERS_CHUNK" => !self
-                    .held_back()
+                    .delayed()
                     .any(|it| it.guild == event.guild && it.name.as_str().starts_with("GUILD_")),
                 _ => false,
             },

@@ -455,7 +455,7 @@ impl Subscriptions {
 
     /// Whether a request for members may be stuck behind the unwritten events: its answer is among them, or they fill
     /// half a shard's window.
-    pub(super) fn holds_back_members(&self) -> bool {
+    pub(super) fn delays_members(&self) -> bool {
         let mut bytes = BTreeMap::<ShardId, u32>::new();
         self.events.iter().any(|ShardEvent { shard, event }| {
             let sum = bytes.entry(*shard).or_default();

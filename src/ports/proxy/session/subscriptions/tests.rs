@@ -275,7 +275,7 @@ fn members_overtake_waiting_messages_but_no_change_of_their_guild() {
     let mut overtakes_after = |name, sequence| {
         rig.deliver(&owner, Delivery::Event(event(name, sequence)));
         rig.deliver(&owner, Delivery::Event(event("GUILD_MEMBERS_CHUNK", sequence + 1)));
-        (rig.subscriptions.next_early_event().is_some(), rig.subscriptions.holds_back_members())
+        (rig.subscriptions.next_early_event().is_some(), rig.subscriptions.delays_members())
     };
 
     assert_eq!(overtakes_after("MESSAGE_CREATE", 1), (true, false));
@@ -291,6 +291,6 @@ fn a_refused_request_and_a_half_full_window_hold_members_back() {
 
         rig.deliver(&owner, Delivery::Event(waiting));
 
-        assert!(rig.subscriptions.holds_back_members());
+        assert!(rig.subscriptions.delays_members());
     }
 }

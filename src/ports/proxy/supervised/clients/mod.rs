@@ -191,8 +191,8 @@ impl OwnClient {
     pub(in crate::proxy) fn step_up_at_login(&self, claims: &Claims) {
         let is_returned = {
             let table = self.role.all.table();
-            let mut held = claims.held().map(|it| &it.process);
-            held.any(|process| {
+            let mut granted = claims.granted().map(|it| &it.process);
+            granted.any(|process| {
                 process.bot_shard.excludes(self.role.process.bot_shard)
                     && table.all().all(|it| it.session != process.session)
             })
@@ -397,6 +397,6 @@ impl StartClients {
 
 fn has_asked(client: &Client, claims: &Claims) -> bool {
     let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Guilds);
-    let mut all = waiting.map(|it| &it.process).chain(claims.held().map(|it| &it.process));
+    let mut all = waiting.map(|it| &it.process).chain(claims.granted().map(|it| &it.process));
     all.any(|it| it.session == client.session)
 }

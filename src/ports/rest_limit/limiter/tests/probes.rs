@@ -20,7 +20,7 @@ fn rename(channel: u32, name: u32) -> String {
 fn a_confirmed_hold_is_probed_within_two_seconds_and_ends_when_a_probe_is_accepted() {
     let mut bench = Bench::new(None);
     let sent = (0..20).filter(|name| bench.try_send(&rename(1, *name), REFUSED)).count();
-    assert_eq!(sent, usize::from(holds::REFUSALS_TO_CONFIRM));
+    assert_eq!(sent, usize::from(cooldowns::REFUSALS_TO_CONFIRM));
 
     assert!(bench.try_send(r#"PATCH /channels/1 {"nsfw":true}"#, left(4, 5_000)));
     assert_eq!(bench.ask(&rename(1, 99), 3), NONE);

@@ -22,7 +22,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let (fence, stop) = (Fence::default(), CancellationToken::new());
     let (_committed, states) = watch::channel(Arc::new(state));
     let log = Arc::new(FakeLog::default());
-    log.held.store(true, Ordering::SeqCst);
+    log.is_blocked.store(true, Ordering::SeqCst);
     let start = DeliveryStart {
         backlog: None,
         role: Default::default(),
@@ -52,7 +52,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
         Ends::Fenced => fence.take_down(),
         Ends::Stopped => stop.cancel(),
     }
-    log.held.store(false, Ordering::SeqCst);
+    log.is_blocked.store(false, Ordering::SeqCst);
     log.released.notify_one();
 
     let end = timeout(REAL_DEADLINE, running).await.expect("it ends").expect("it does not panic");

@@ -12,10 +12,10 @@ use crate::agent::deliver::SessionLog;
 use apolo_base::model::{Sequence, Session, SessionNumber};
 use apolo_consensus::state::{claims::BacklogNote, resharding::CallChanges};
 
-/// A session log that commits at once, unless it is held.
+/// A session log that commits at once, unless it is blocked.
 #[derive(Default)]
 pub(super) struct FakeLog {
-    pub(super) held: AtomicBool,
+    pub(super) is_blocked: AtomicBool,
     pub(super) released: Notify,
     pub(super) sessions: Mutex<Vec<String>>,
 }
@@ -23,7 +23,7 @@ pub(super) struct FakeLog {
 impl SessionLog for FakeLog {
     fn start_session(&self, session: Session) -> BoxFuture<'_, bool> {
         async move {
-            while self.held.load(Ordering::SeqCst) {
+            while self.is_blocked.load(Ordering::SeqCst) {
                 self.released.notified().await;
             }
             self.sessions.lock().unwrap().push(format!("start {}", session.number));

@@ -362,7 +362,7 @@ async fn a_panic_or_an_error_costs_its_event_and_nothing_else() {
 #[tokio::test(start_paused = true)]
 async fn a_session_is_durable_before_its_first_event_is_delivered() {
     let log = Arc::new(FakeLog::default());
-    log.held.store(true, Ordering::SeqCst);
+    log.is_blocked.store(true, Ordering::SeqCst);
     let (rig, mut inbox) = Rig::telling_with(|bot| bot, 0, 0, Arc::clone(&log));
     let id = SessionId("s".into());
     let session = Session { number: SessionNumber(1), id, resume_url: String::new() };
@@ -373,7 +373,7 @@ async fn a_session_is_durable_before_its_first_event_is_delivered() {
         tokio::task::yield_now().await;
     }
     assert!(inbox.is_empty(), "delivered before the commit");
-    log.held.store(false, Ordering::SeqCst);
+    log.is_blocked.store(false, Ordering::SeqCst);
     log.released.notify_one();
 
     assert_eq!(inbox.next().await, (1, false));

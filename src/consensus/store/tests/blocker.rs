@@ -11,33 +11,33 @@ use super::damage::copy_of;
 
 /// Blocks the writer before it makes writes durable.
 #[derive(Debug, Default)]
-pub struct Hold {
+pub struct BarrierBlocker {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    held: bool,
+    is_blocked: bool,
     waiting: bool,
     copied: Option<PathBuf>,
     copies: Vec<tempfile::TempDir>,
 }
 
-impl Hold {
+impl BarrierBlocker {
     /// Creates one that exists as long as the process. It blocks nothing yet.
     pub fn leak() -> &'static Self {
         Box::leak(Box::default())
     }
 
     /// Blocks the next barrier and all later ones.
-    pub fn hold(&self) {
-        self.state.lock().unwrap().held = true;
+    pub fn block(&self) {
+        self.state.lock().unwrap().is_blocked = true;
     }
 
     /// Unblocks them.
     pub fn release(&self) {
-        self.state.lock().unwrap().held = false;
+        self.state.lock().unwrap().is_blocked = false;
         self.changed.notify_all();
     }
 
@@ -64,16 +64,16 @@ impl Hold {
         let mut state = self.state.lock().unwrap();
         let copy = state.copied.as_deref().map(copy_of);
         state.copies.extend(copy);
-        state.waiting = state.held;
+        state.waiting = state.is_blocked;
         self.changed.notify_all();
-        self.changed.wait_while(state, |state| state.held).unwrap().waiting = false;
+        self.changed.wait_while(state, |state| state.is_blocked).unwrap().waiting = false;
     }
 }
 
-impl PartialEq for Hold {
+impl PartialEq for BarrierBlocker {
     fn eq(&self, other: &Self) -> bool {
         ptr::eq(self, other)
     }
 }
 
-impl Eq for Hold {}
+impl Eq for BarrierBlocker {}
