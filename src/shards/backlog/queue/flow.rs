@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::EventQueue;
 use crate::backlog::{BacklogFlow, Delivery, entry::Entry};
+use apolo_base::model::Epoch;
 use apolo_consensus::state::claims::{ClaimStatus, Claims};
 
 /// How long a process that reads nothing may keep a full backlog waiting.
@@ -15,17 +16,32 @@ const BLOCKS_FOR: Duration = Duration::from_secs(10);
 /// behind.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(5);
 
+/// What a queue knows about the claim on its bot shard. A subscription and the replicated state each bring news of a
+/// claim, and either may come first.
+#[derive(Debug, Default)]
+pub(super) struct KnownClaim {
+    /// The claim of the last subscription.
+    pub(super) subscribed: Epoch,
+    /// The latest claim that the state has shown.
+    pub(super) committed: Epoch,
+    /// Whether a process has a claim, and may still resume its session.
+    pub(super) is_resumable: bool,
+    /// Whether that process's entry node also knows what it has written.
+    pub(super) may_continue: bool,
+}
+
 impl EventQueue {
     /// Ends the subscription if its claim is lost, or a later claim is committed. This node's state may lag behind the
     /// subscription, so an earlier claim ends nothing.
     pub(in crate::backlog) fn follow(&mut self, claims: &Claims, now: Instant) {
         let claim = claims.of(self.bot_shard);
-        self.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
-        self.may_continue = claim.is_some_and(|claim| claim.is_resumable && claim.is_at_its_node());
-        self.committed_claim = claim.map_or(self.committed_claim, |claim| claim.epoch);
+        self.claim.is_resumable = claim.is_some_and(|claim| claim.is_resumable);
+        self.claim.may_continue =
+            claim.is_some_and(|claim| claim.is_resumable && claim.is_at_its_node());
+        self.claim.committed = claim.map_or(self.claim.committed, |claim| claim.epoch);
         let is_over = claim.is_some_and(|claim| {
-            claim.epoch > self.last_claim
-                || claim.epoch == self.last_claim && claim.status == ClaimStatus::Lost
+            claim.epoch > self.claim.subscribed
+                || claim.epoch == self.claim.subscribed && claim.status == ClaimStatus::Lost
         });
         if is_over {
             self.lose_reader(Delivery::Ended);
@@ -53,7 +69,8 @@ impl EventQueue {
 
     pub(in crate::backlog) fn flow(&self, now: Instant) -> BacklogFlow {
         let is_reading = self.reader.as_ref().map(|reader| reader.is_started);
-        let lacks_guilds = is_reading == Some(false) || self.is_claimed && self.gap.is_some();
+        let lacks_guilds =
+            is_reading == Some(false) || self.claim.is_resumable && self.gap.until.is_some();
         match self.entries.front() {
             _ if lacks_guilds || self.predecessor.is_some() => BacklogFlow::Stuck,
             None => BacklogFlow::Empty,

@@ -164,7 +164,7 @@ impl FormerProcess {
 
 /// Whether a new process has been shown the queue's guilds.
 fn is_shown(queue: &EventQueue) -> bool {
-    queue.last_claim != Epoch::default()
+    queue.claim.subscribed != Epoch::default()
 }
 
 fn may_have(entry: &Entry, intents: Intents, is_shown: bool, changed: &HashSet<GuildId>) -> bool {

@@ -46,7 +46,7 @@ impl EventQueue {
     ) -> Option<Instant> {
         // A hung process counts as served until it is given up. Otherwise it would seem to be away for so long that no
         // command would be held during its restart.
-        if is_connected && (self.has_begun() || self.is_claimed) {
+        if is_connected && (self.has_begun() || self.claim.is_resumable) {
             self.served_at = now;
         }
         (!is_connected || !self.has_begun()).then_some(self.served_at)

@@ -68,7 +68,7 @@ impl EventQueue {
     pub(super) fn expire_changes(&mut self, claims: &Claims, now: Instant) {
         let Some(kept) = &self.kept_changes else { return };
         let mut waiting = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
-        let has_successor = self.has_begun() && self.committed_claim == self.last_claim;
+        let has_successor = self.has_begun() && self.claim.committed == self.claim.subscribed;
         let is_alone = has_successor && !waiting.any(|it| it.process.bot_shard == self.bot_shard);
         if is_alone || now >= kept.since + KEPT_FOR {
             self.kept_changes = None;

@@ -20,10 +20,13 @@
 //! 3. `send` sends suspected events in small groups, so that another crash costs only one group.
 //!
 //! Throughout, `flow` follows the claim and judges whether the reader keeps up. `notes` counts what a move of the shard
-//! would lose.
+//! would lose. `gap` is what a process lacks, `crashes` is what crashes have shown, and `drops` has the counts of losses.
 
+mod crashes;
+mod drops;
 mod flow;
 mod former;
+mod gap;
 mod held;
 mod missed;
 mod notes;
@@ -40,136 +43,62 @@ use super::{
     entry::{Entry, EntryKind, Stage},
     shard::RECENT_MAX,
 };
-use crate::bot::Suspects;
-use apolo_base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber, SkippedEvent};
+use apolo_base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
 use apolo_discord::gateway::Interactions;
+use crashes::CrashHistory;
+pub use drops::DropReason;
+pub(super) use drops::UnreportedDrops;
+use flow::KnownClaim;
 pub(super) use former::FormerProcess;
+use gap::Gap;
 use missed::KeptChanges;
+use notes::NoteProgress;
 pub(crate) use opening::Opening;
 pub use opening::SubscribeRefusal;
 use repeats::EarlierDelivery;
 pub(super) use send::ReaderId;
 pub(crate) use send::Sink;
-use send::{Careful, Predecessor, Reader};
+use send::{Predecessor, Reader};
 
-/// Why events were dropped.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum DropReason {
-    /// The backlog had no room for them.
-    Size,
-    /// They had waited too long for a process.
-    Age,
-    /// The shard has moved or restarted, and Discord could not repeat them.
-    Moved,
-    /// Discord has sent their guilds anew, which contain their changes.
-    Superseded,
-    /// A process has begun them, and has then hung.
-    Hang,
-    /// Three processes have crashed on them.
-    Crashes,
-    /// They are interactions that can't be answered any more, or that another process may have answered.
-    Interaction,
-    /// An earlier process may have read them, and repeats are off.
-    Repeat,
-    /// The process has got them without their guilds, so most libraries ignore them.
-    NoGuild,
-}
-
+/// The events that one shard has for one bot shard, and the processes that get them.
 #[derive(Debug)]
 pub(super) struct EventQueue {
     bot_shard: BotShard,
+
+    // The events, and how far they have come.
     /// The events in order. An entry is open while it has its payload. The first entry is always open.
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// Events up to this one have been written to a process that is still there.
+    written: Checkpoint,
+    /// Events up to this one are handled, even if Discord has not repeated them here yet.
+    handled: Checkpoint,
+
+    // The processes that get the events.
+    claim: KnownClaim,
     /// The subscription of the process that has the claim.
     reader: Option<Reader>,
     predecessor: Option<Predecessor>,
     kept_changes: Option<KeptChanges>,
-    /// The claim of the last subscription.
-    last_claim: Epoch,
-    /// The latest claim that the state has shown.
-    committed_claim: Epoch,
     /// The last subscription that has asked for the guilds, or whose claim has got them from an earlier owner. Its process
     /// needs the waiting changes, so acknowledgements of earlier subscriptions go to `acknowledge_late`.
     last_shown: ReaderId,
-    /// Events up to this one are handled, even if Discord has not repeated them here yet.
-    handled: Checkpoint,
-    /// The last events that have left the queue unhandled since a process last had its guilds. The shard's next owner
-    /// must not skip these events, or a process could resume its session without noticing the gap.
-    missed: VecDeque<Checkpoint>,
-    /// Events up to this one have been written to a process that is still there.
-    written: Checkpoint,
-    /// A process that lacks events up to this one needs its guilds anew.
-    gap: Option<Checkpoint>,
-    /// Whether the last subscription has got its guilds from an incomplete copy. Another entry node would not know.
-    got_incomplete_guilds: bool,
-    /// Whether a process has a claim, and may still resume its session.
-    is_claimed: bool,
-    /// Whether that process's entry node also knows what it has written.
-    may_continue: bool,
-    /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
-    is_noted: bool,
-    /// Whether the note includes the written events, because their process is stuck and its entry node is this one.
-    notes_written: bool,
-    /// How many events of the last owner's note are not counted as dropped, because the replay should bring them.
-    expected_repeats: u64,
-    /// Whether nothing is sent, because the node has no lease.
-    is_paused: bool,
     /// When the reader last made progress, or had nothing to do.
     heard: Instant,
     /// When a process last got its events. This is known only under `--hold-commands`.
     served_at: Instant,
-    suspects: Suspects,
-    /// The last claim whose crash is counted. An entry node reports a crash again if the confirmation is lost.
-    last_crashed: Option<Epoch>,
-    /// Set while the last claim's process gets suspected events. It outlasts a subscription, because a process subscribes
-    /// again whenever the connection between two nodes is replaced.
-    careful: Option<Careful>,
+
+    // The limits on what is sent.
+    /// Whether nothing is sent, because the node has no lease.
+    is_paused: bool,
+    crashes: CrashHistory,
     /// Set under `--repeats off`.
     without_repeats: Option<EarlierDelivery>,
+
+    // The events that are lost, or may be lost.
+    gap: Gap,
+    note: NoteProgress,
     dropped: UnreportedDrops,
-}
-
-/// Dropped events that are not reported yet.
-#[derive(Debug, Default)]
-pub(super) struct UnreportedDrops {
-    pub(super) counts: Vec<(DropReason, u64)>,
-    /// The ids of further dropped interactions. They are no loss if a process has answered them.
-    pub(super) maybe_answered: Vec<(DropReason, u64)>,
-    /// Those of the counted events on which the bot has crashed.
-    pub(super) skipped: Vec<SkippedEvent>,
-}
-
-impl DropReason {
-    /// Its label in metrics and log lines.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Size => "size",
-            Self::Age => "age",
-            Self::Moved => "moved",
-            Self::Superseded => "superseded",
-            Self::Hang => "hang",
-            Self::Crashes => "crashes",
-            Self::Interaction => "interaction",
-            Self::Repeat => "repeat",
-            Self::NoGuild => "no_guild",
-        }
-    }
-
-    /// The reason for the status. It reads after "because".
-    pub const fn in_words(self) -> &'static str {
-        match self {
-            Self::Size => "the backlog was full (--backlog-size)",
-            Self::Age => "the bot was away for too long (--backlog-time)",
-            Self::Moved => "its shard moved or restarted before the bot had handled it",
-            Self::Superseded => "Discord had sent its guild anew",
-            Self::Hang => "the bot hung after it had got it",
-            Self::Crashes => "the bot had crashed on it three times",
-            Self::Interaction => "it was a command that could no longer be answered",
-            Self::Repeat => "a lost process may have read it (--repeats off)",
-            Self::NoGuild => "the bot lacked its guild",
-        }
-    }
 }
 
 impl EventQueue {
@@ -178,29 +107,20 @@ impl EventQueue {
             bot_shard,
             entries: VecDeque::new(),
             bytes: 0,
+            written: Checkpoint::default(),
+            handled: Checkpoint::default(),
+            claim: KnownClaim::default(),
             reader: None,
             predecessor: None,
             kept_changes: None,
-            last_claim: Epoch::default(),
-            committed_claim: Epoch::default(),
             last_shown: ReaderId(0),
-            handled: Checkpoint::default(),
-            missed: VecDeque::new(),
-            written: Checkpoint::default(),
-            gap: None,
-            got_incomplete_guilds: false,
-            is_claimed: false,
-            may_continue: false,
-            is_noted: false,
-            notes_written: false,
-            expected_repeats: 0,
-            is_paused: false,
             heard: now,
             served_at: now,
-            suspects: Suspects::default(),
-            last_crashed: None,
-            careful: None,
+            is_paused: false,
+            crashes: CrashHistory::default(),
             without_repeats: None,
+            gap: Gap::default(),
+            note: NoteProgress::default(),
             dropped: UnreportedDrops::default(),
         }
     }
@@ -227,7 +147,7 @@ impl EventQueue {
     }
 
     pub(super) const fn last_claim(&self) -> Epoch {
-        self.last_claim
+        self.claim.subscribed
     }
 
     /// Whether a process has its guilds, and gets the events.
@@ -242,7 +162,7 @@ impl EventQueue {
     }
 
     pub(super) fn note_incomplete_guilds(&mut self, id: ReaderId) {
-        self.got_incomplete_guilds |= self.reader.as_ref().is_some_and(|it| it.id == id);
+        self.gap.got_incomplete_guilds |= self.reader.as_ref().is_some_and(|it| it.id == id);
         self.kept_changes = None;
     }
 
@@ -257,7 +177,7 @@ impl EventQueue {
 
     #[cfg(test)]
     pub(super) const fn set_committed_claim(&mut self, claim: Epoch) {
-        self.committed_claim = claim;
+        self.claim.committed = claim;
     }
 
     /// Ends the queue, and returns its events. `heir` takes over the counts of dropped events that are not reported yet.
@@ -275,20 +195,20 @@ impl EventQueue {
         self.kept_changes = None;
     }
 
-    /// Whether a process's cache depends on each event, so that none may be dropped.
+    /// Whether the events are pinned: a process's cache depends on each event, so none may be dropped.
     pub(super) const fn is_pinned(&self) -> bool {
-        self.reader.is_some() || self.is_claimed && self.gap.is_none()
+        self.reader.is_some() || self.claim.is_resumable && self.gap.until.is_none()
     }
 
     /// Whether the process lacks something that a RESUME would not bring.
     pub(super) const fn owes_guilds(&self) -> bool {
-        self.gap.is_some() || self.got_incomplete_guilds
+        self.gap.until.is_some() || self.gap.got_incomplete_guilds
     }
 
     /// Adds an event, and sends what may be sent.
     pub(super) fn push(&mut self, mut entry: Entry, now: Instant) {
         if !matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) {
-            self.expected_repeats = self.expected_repeats.saturating_sub(1);
+            self.note.expected_repeats = self.note.expected_repeats.saturating_sub(1);
         }
         self.keep_change(&entry);
         if entry.position <= self.handled {
@@ -300,7 +220,7 @@ impl EventQueue {
         if matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) && !self.is_pinned() {
             // The next process gets these from the guild copy. The entry only marks earlier changes as superseded.
             entry.raw = None;
-            self.gap = Some(entry.position);
+            self.gap.until = Some(entry.position);
         }
         let is_interaction = entry.kind == EntryKind::Interaction;
         self.bytes += entry.bytes();
@@ -339,7 +259,7 @@ impl EventQueue {
     /// Drops the oldest event.
     pub(super) fn drop_oldest(&mut self, reason: DropReason) {
         let Some(oldest) = self.entries.front_mut() else { return };
-        self.gap = self.gap.max(Some(oldest.position));
+        self.gap.until = self.gap.until.max(Some(oldest.position));
         // Even if it was sent, no process has handled it.
         oldest.may_be_held &= oldest.stage == Stage::Waiting;
         oldest.stage = Stage::Waiting;
@@ -349,7 +269,7 @@ impl EventQueue {
 
     /// A process that reads nothing must not block the shard. Ends its subscription, so that its events may be dropped.
     pub(super) fn overrun(&mut self) {
-        self.gap = self.gap.max(self.entries.back().map(|newest| newest.position));
+        self.gap.until = self.gap.until.max(self.entries.back().map(|newest| newest.position));
         self.lose_reader(Delivery::Overrun);
     }
 
@@ -382,11 +302,11 @@ impl EventQueue {
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
             let is_missed = entry.stage == Stage::Waiting || !entry.may_be_skipped();
-            if self.gap.is_some() && is_missed && !self.must_not_repeat(&entry) {
-                if self.missed.len() == RECENT_MAX {
-                    self.missed.pop_front();
+            if self.gap.until.is_some() && is_missed && !self.must_not_repeat(&entry) {
+                if self.gap.missed.len() == RECENT_MAX {
+                    self.gap.missed.pop_front();
                 }
-                self.missed.push_back(entry.position);
+                self.gap.missed.push_back(entry.position);
             }
         }
     }
@@ -394,7 +314,7 @@ impl EventQueue {
     /// The events that the next owner must deliver, if Discord repeats them.
     pub(super) fn unhandled(&self) -> impl Iterator<Item = Checkpoint> {
         let waiting = self.entries.iter().filter(|it| it.is_open() || !it.may_be_skipped());
-        let missed = self.missed.iter().copied().filter(|it| *it > self.handled);
+        let missed = self.gap.missed.iter().copied().filter(|it| *it > self.handled);
         missed.chain(waiting.map(|it| it.position))
     }
 

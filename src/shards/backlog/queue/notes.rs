@@ -9,11 +9,26 @@ use tokio::time::Instant;
 use super::{DropReason, EventQueue, flow::STUCK_AFTER};
 use apolo_base::model::{Checkpoint, Sequence, SessionNumber};
 
+/// What this owner's note says about a queue, and what is left to settle from the last owner's note.
+#[derive(Debug, Default)]
+pub(super) struct NoteProgress {
+    /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
+    is_committed: bool,
+    /// Whether the note includes the written events, because their process is stuck and its entry node is this one.
+    includes_written: bool,
+    /// How many events of the last owner's note are not counted as dropped, because the replay should bring them.
+    pub(super) expected_repeats: u64,
+}
+
 impl EventQueue {
     /// The event before the first unwritten event, where the checkpoint waits. `None` if no such event waits, or if a
     /// note has told the cluster that the events may be lost.
     pub(in crate::backlog) fn unnoted_after(&self, session: SessionNumber) -> Option<Sequence> {
-        if self.is_noted { None } else { self.waits_at(session, self.left_to_entry_node()) }
+        if self.note.is_committed {
+            None
+        } else {
+            self.waits_at(session, self.left_to_entry_node())
+        }
     }
 
     /// The number of events that are lost if the next owner resumes at `counted`, including the `held` commands.
@@ -27,11 +42,12 @@ impl EventQueue {
         held: usize,
     ) -> Option<usize> {
         let unwritten = self.after(self.left_to_entry_node());
-        if held > 0 || unwritten < self.after(far) || self.is_claimed && self.owes_guilds() {
+        if held > 0 || unwritten < self.after(far) || self.claim.is_resumable && self.owes_guilds()
+        {
             let lost = self.entries.range(unwritten..self.after(counted).max(unwritten));
             return Some(lost.filter(|entry| entry.is_open()).count() + held);
         }
-        self.is_noted = false;
+        self.note.is_committed = false;
         None
     }
 
@@ -39,27 +55,27 @@ impl EventQueue {
     /// shard. So if the entry node `is_here` and its process is stuck, the note includes the written events.
     pub(in crate::backlog) fn follow_entry_node(&mut self, is_here: bool, now: Instant) {
         let is_stuck = self.entries.front().is_some_and(|oldest| now >= oldest.at + STUCK_AFTER);
-        self.notes_written = is_here && is_stuck;
+        self.note.includes_written = is_here && is_stuck;
     }
 
     /// The shard stops in an orderly way, so each entry node can count what it has written.
     pub(in crate::backlog) const fn leave_written_to_entry_node(&mut self) {
-        self.notes_written = false;
+        self.note.includes_written = false;
     }
 
     /// The cluster has committed a note that names this queue.
     pub(in crate::backlog) const fn noted(&mut self) {
-        self.is_noted = true;
+        self.note.is_committed = true;
     }
 
     /// The events up to `last` were lost with the shard's last owner.
     pub(in crate::backlog) const fn inherit_gap(&mut self, last: Checkpoint) {
-        self.gap = Some(last);
+        self.gap.until = Some(last);
     }
 
     /// Counts the last owner's `events`, except for those that the replay will probably bring again.
     pub(in crate::backlog) fn inherit_loss(&mut self, events: u64, repeated: u64) {
-        self.expected_repeats += repeated.min(events);
+        self.note.expected_repeats += repeated.min(events);
         if events > repeated {
             self.count_dropped(DropReason::Moved, events - repeated);
         }
@@ -67,12 +83,12 @@ impl EventQueue {
 
     /// Counts the events that the replay has not brought again after all.
     pub(in crate::backlog) fn settle_loss(&mut self) {
-        let missing = std::mem::take(&mut self.expected_repeats);
+        let missing = std::mem::take(&mut self.note.expected_repeats);
         self.inherit_loss(missing, 0);
     }
 
     /// The last event that needs no note, because the entry node counts it if it is lost.
     fn left_to_entry_node(&self) -> Checkpoint {
-        if self.notes_written { Checkpoint::default() } else { self.written }
+        if self.note.includes_written { Checkpoint::default() } else { self.written }
     }
 }

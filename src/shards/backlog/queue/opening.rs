@@ -91,14 +91,15 @@ impl EventQueue {
         now: Instant,
     ) {
         let Subscribe { claim, needs, written, .. } = subscribe;
-        let is_new =
-            claim > self.last_claim && needs == Needs::Guilds && written == Checkpoint::default();
+        let is_new = claim > self.claim.subscribed
+            && needs == Needs::Guilds
+            && written == Checkpoint::default();
         if !is_new || self.predecessor.is_some() {
             return;
         }
         for at in 0..self.entries.partition_point(|it| now - it.at >= time) {
             if self.entries[at].kind != EntryKind::Interaction {
-                self.gap = self.gap.max(Some(self.entries[at].position));
+                self.gap.until = self.gap.until.max(Some(self.entries[at].position));
                 self.discard(at, DropReason::Age);
             }
         }
@@ -117,11 +118,11 @@ impl EventQueue {
         now: Instant,
     ) -> Result<Opening, SubscribeRefusal> {
         let Subscribe { claim, needs, written, handled, window, .. } = subscribe;
-        if claim < self.last_claim {
+        if claim < self.claim.subscribed {
             return Err(SubscribeRefusal::NotNow);
         }
         self.acknowledge(&Acknowledgement { handled, ..Acknowledgement::default() });
-        let is_new = claim != self.last_claim;
+        let is_new = claim != self.claim.subscribed;
         let has_gap = match needs {
             Needs::Guilds => false,
             // The process has resumed at a new entry node, and keeps its cache. A waiting READY means that Discord's
@@ -133,7 +134,7 @@ impl EventQueue {
             // dropped. Or, after a move of the shard, a replaced claim may have subscribed first and acknowledged the
             // event.
             Needs::Nothing => {
-                self.gap.is_some_and(|gap| written < gap) || is_new && written < self.handled
+                self.gap.until.is_some_and(|gap| written < gap) || is_new && written < self.handled
             }
         };
         if has_gap {
@@ -141,19 +142,19 @@ impl EventQueue {
         }
         self.drop_repeats(subscribe)?;
         self.end_reader(Delivery::Ended);
-        self.last_claim = claim;
-        self.got_incomplete_guilds = false;
+        self.claim.subscribed = claim;
+        self.gap.got_incomplete_guilds = false;
         let from = self.after(written);
         self.take_back(from, is_new, needs);
         if needs == Needs::Guilds {
             self.supersede(from, taken);
-            self.gap = Some(taken);
+            self.gap.until = Some(taken);
         }
         if needs == Needs::Guilds || is_new && needs == Needs::Nothing {
             self.last_shown = id;
         }
         if is_new {
-            self.careful = self.skip_condemned(shard);
+            self.crashes.careful = self.skip_condemned(shard);
         }
         let mut opening = self.opening(from, taken);
         self.pop_closed();
@@ -219,7 +220,7 @@ impl EventQueue {
         let place = |at: Checkpoint| (shard, at.session, at.sequence);
         let mut names = BTreeSet::new();
         for at in 0..self.entries.len() {
-            if self.suspects.is_condemned(place(self.entries[at].position)) {
+            if self.crashes.suspects.is_condemned(place(self.entries[at].position)) {
                 let Entry { name, guild, position, .. } = &self.entries[at];
                 names.insert(name.to_string());
                 self.dropped.skipped.push(SkippedEvent {
@@ -239,8 +240,9 @@ impl EventQueue {
             );
         }
         let open = || self.entries.iter().filter(|it| it.is_open()).map(|it| it.position);
-        let size = self.suspects.group(open().map(place))?.min(GROUP_MAX);
-        let until = open().rfind(|at| self.suspects.group([place(*at)].into_iter()).is_some())?;
+        let size = self.crashes.suspects.group(open().map(place))?.min(GROUP_MAX);
+        let until =
+            open().rfind(|at| self.crashes.suspects.group([place(*at)].into_iter()).is_some())?;
         Some(Careful { size, sent: 0, until, since: None })
     }
 

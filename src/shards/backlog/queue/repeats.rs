@@ -65,7 +65,7 @@ impl EventQueue {
             self.note_written(claim, written);
             return Ok(());
         }
-        if claim == self.last_claim {
+        if claim == self.claim.subscribed {
             return Ok(());
         }
         // A process that resumes its session keeps its cache, which may or may not have these changes.
@@ -85,14 +85,14 @@ impl EventQueue {
     /// Drops the events in doubt without waiting for the next process, unless one may still continue with them.
     pub(in crate::backlog) fn drop_doubted(&mut self) {
         let Some(earlier) = self.without_repeats else { return };
-        if self.may_continue || self.reader.is_some() || self.predecessor.is_some() {
+        if self.claim.may_continue || self.reader.is_some() || self.predecessor.is_some() {
             return;
         }
         for at in 0..self.entries.len() {
             let entry = &self.entries[at];
             if earlier.doubts(entry) {
                 if entry.kind.changes_guilds() {
-                    self.gap = self.gap.max(Some(entry.position));
+                    self.gap.until = self.gap.until.max(Some(entry.position));
                 }
                 self.discard(at, DropReason::Repeat);
             }
@@ -125,7 +125,7 @@ impl EventQueue {
     /// Records that the entry node of `claim` has written no event after `written`. The report of an outdated claim is
     /// ignored, because a later claim's process may have got more.
     pub(in crate::backlog) fn note_written(&mut self, claim: Epoch, written: Checkpoint) {
-        if claim >= self.committed_claim
+        if claim >= self.claim.committed
             && let Some(earlier) = &mut self.without_repeats
         {
             earlier.written = Some(written);

@@ -114,8 +114,9 @@ impl EventQueue {
         let Some(from) = self.reader.as_ref().map(|reader| self.after(reader.sent)) else { return };
         let Some(reader) = &mut self.reader else { return };
         let oldest = self.entries.front().map(|entry| entry.position);
-        self.careful = self.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
-        if let Some(careful) = &mut self.careful {
+        self.crashes.careful =
+            self.crashes.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
+        if let Some(careful) = &mut self.crashes.careful {
             if careful.since.is_none_or(|since| now < since + PROBATION) {
                 return;
             }
@@ -124,7 +125,7 @@ impl EventQueue {
             }
         }
         for entry in self.entries.range_mut(from..) {
-            let is_group_full = self.careful.is_some_and(|it| it.sent >= it.size);
+            let is_group_full = self.crashes.careful.is_some_and(|it| it.sent >= it.size);
             // The predecessor may fail to handle a lent event. The reader must then get that event in order, so later
             // ones wait.
             if reader.credit <= 0 || is_group_full || entry.is_lent() {
@@ -135,7 +136,7 @@ impl EventQueue {
                 && entry.stage == Stage::Waiting
             {
                 entry.stage = Stage::Sent;
-                if let Some(careful) = &mut self.careful {
+                if let Some(careful) = &mut self.crashes.careful {
                     careful.sent += 1;
                 }
                 reader.send(event);
@@ -207,12 +208,12 @@ impl EventQueue {
     pub(in crate::backlog) fn start(&mut self, id: ReaderId, now: Instant) {
         let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
         reader.is_started = true;
-        self.gap = None;
+        self.gap.until = None;
         self.heard = now;
-        if let Some(careful) = &mut self.careful {
+        if let Some(careful) = &mut self.crashes.careful {
             careful.since.get_or_insert(now);
         }
-        self.missed = VecDeque::new();
+        self.gap.missed = VecDeque::new();
         if let Some(predecessor) = &self.predecessor {
             self.relieve(predecessor.reader.id);
         }
@@ -268,13 +269,13 @@ impl EventQueue {
     ) -> Option<Reader> {
         let reader = self.reader.take_if(|reader| reader.id == id)?;
         let unwritten = self.after(self.written);
-        self.note_written(self.last_claim, self.written);
+        self.note_written(self.claim.subscribed, self.written);
         self.written = Checkpoint::default();
-        if has_crashed && self.last_crashed != Some(self.last_claim) {
-            self.last_crashed = Some(self.last_claim);
+        if has_crashed && self.crashes.last_counted != Some(self.claim.subscribed) {
+            self.crashes.last_counted = Some(self.claim.subscribed);
             let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());
             let unhandled = unhandled.map(|it| (shard, it.position.session, it.position.sequence));
-            self.suspects.died(unhandled, self.careful.is_some());
+            self.crashes.suspects.died(unhandled, self.crashes.careful.is_some());
         }
         for entry in self.entries.range_mut(unwritten..).filter(|it| it.stage == Stage::Sent) {
             entry.stage = Stage::Waiting;
