@@ -482,7 +482,7 @@ proptest! {
         let mut pool = pool(&["bot"]);
         let mut events: BTreeMap<u64, Given> = BTreeMap::new();
         let mut groups: BTreeMap<u64, bool> = BTreeMap::new();
-        let mut unfinished: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+        let mut owed: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
         let mut acknowledged = BTreeSet::new();
         for step in steps {
             match step {
@@ -493,26 +493,26 @@ proptest! {
                 Step::Join(id, first) => {
                     join(&mut pool, id, if first { "bot" } else { "audit" });
                     if groups.insert(id, first) != Some(first) {
-                        unfinished.remove(&id);
+                        owed.remove(&id);
                     }
                 }
                 Step::Leave(id) => {
                     pool.leave(ConsumerId(id), now());
                     groups.remove(&id);
-                    unfinished.remove(&id);
+                    owed.remove(&id);
                 }
                 Step::Take(id) => {
                     if let Some(handed) = pool.take(ConsumerId(id), now()) {
                         let number = handed.offer.number;
-                        let mates = unfinished.iter().filter(|(other, _)| groups.get(other) == groups.get(&id));
+                        let mates = owed.iter().filter(|(other, _)| groups.get(other) == groups.get(&id));
                         for (_, theirs) in mates {
                             prop_assert!(!theirs.contains(&number), "two have {number}");
                         }
-                        unfinished.entry(id).or_default().insert(number);
+                        owed.entry(id).or_default().insert(number);
                     }
                 }
                 Step::Acknowledge(id, number) => {
-                    let had = unfinished.get_mut(&id).is_some_and(|numbers| numbers.remove(&number));
+                    let had = owed.get_mut(&id).is_some_and(|own| own.remove(&number));
                     prop_assert_eq!(pool.acknowledge(ConsumerId(id), number, None, now()).is_some(), had);
                     if had && groups.get(&id) == Some(&true) {
                         acknowledged.insert(number);
@@ -520,10 +520,10 @@ proptest! {
                 }
                 Step::Withdraw(number) => {
                     let expected: BTreeSet<u64> =
-                        unfinished.iter().filter(|(_, numbers)| numbers.contains(&number)).map(|(id, _)| *id).collect();
+                        owed.iter().filter(|(_, own)| own.contains(&number)).map(|(id, _)| *id).collect();
                     let named: BTreeSet<u64> = pool.withdraw(number).iter().map(|id| id.0).collect();
                     prop_assert_eq!(named, expected);
-                    unfinished.values_mut().for_each(|numbers| numbers.retain(|one| *one != number));
+                    owed.values_mut().for_each(|own| own.retain(|one| *one != number));
                     events.remove(&number);
                 }
                 Step::Stop(number) => {
