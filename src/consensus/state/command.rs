@@ -257,6 +257,19 @@ pub enum Outcome {
     Jobs(Vec<JobOutcome>),
 }
 
+/// The command does not fit the state any more, and has changed nothing. It becomes [`Outcome::Stale`].
+#[derive(Debug)]
+pub(super) struct Stale;
+
+impl From<Result<(), Stale>> for Outcome {
+    fn from(result: Result<(), Stale>) -> Self {
+        match result {
+            Ok(()) => Self::Applied,
+            Err(Stale) => Self::Stale,
+        }
+    }
+}
+
 /// Why a command was refused.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandRefusal {

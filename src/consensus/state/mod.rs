@@ -45,6 +45,7 @@ pub use cluster_config::ClusterConfig;
 pub use codec::{
     CodecError, decode_command, decode_state, encode_command, encode_state, take_state, write_state,
 };
+use command::Stale;
 pub use command::{
     Command, CommandRefusal, GatewayLimits, IdentifyLimits, NodeLoss, Outcome, ShardMove,
     ShardReport,

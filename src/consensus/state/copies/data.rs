@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{CopyStep, StartReason};
-use crate::state::State;
+use crate::state::{Stale, State};
 use apolo_base::model::{BootEpoch, Format, NodeId};
 
 /// The most notes of one deploy. A copy adds three at most, and equal ones of a node count once.
@@ -151,9 +151,11 @@ impl State {
         node: NodeId,
         boot: BootEpoch,
         data: HostData,
-    ) -> Option<()> {
-        if self.nodes.get(&node)?.boot != boot || data.handover != self.bot_data.handover {
-            return None;
+    ) -> Result<(), Stale> {
+        if self.nodes.get(&node).ok_or(Stale)?.boot != boot
+            || data.handover != self.bot_data.handover
+        {
+            return Err(Stale);
         }
         self.bot_data.hosts.retain(|id, _| self.nodes.contains_key(id));
         let has_stayed = self.stays_with_data(node);
@@ -162,7 +164,7 @@ impl State {
             // A plan that is on its way could still move the bot.
             Arc::make_mut(&mut self.copies).revision += 1;
         }
-        Some(())
+        Ok(())
     }
 
     pub(super) fn note_deploy(
@@ -170,32 +172,33 @@ impl State {
         number: u32,
         node: NodeId,
         note: DeployNote,
-    ) -> Option<()> {
+    ) -> Result<(), Stale> {
         let noted = (node, note);
         if number != self.copies.deploy || self.deploy_notes().len() >= DEPLOY_NOTES_MAX {
-            return None;
+            return Err(Stale);
         }
         if !self.deploy_notes().contains(&noted) {
             self.bot_data.deploy_notes.push(noted);
         }
-        Some(())
+        Ok(())
     }
 
     /// Starts the bot on `to`, which gets the list of the bot's last machine.
-    pub(super) fn hand_over(&mut self, to: NodeId, handover: u32) -> Option<()> {
+    pub(super) fn hand_over(&mut self, to: NodeId, handover: u32) -> Result<(), Stale> {
         if handover == self.bot_data.handover {
             // The command may have been proposed twice, but another one may have had its number too.
-            return self.copies.placed.values().find(|copy| copy.node == to).map(drop);
+            let is_there = self.copies.placed.values().any(|copy| copy.node == to);
+            return if is_there { Ok(()) } else { Err(Stale) };
         }
         let is_host = self.staying_hosts().any(|(id, _)| id == to);
         let is_next = handover == self.bot_data.handover + 1;
-        let bot_shard = self.copies.wanted().next()?;
+        let bot_shard = self.copies.wanted().next().ok_or(Stale)?;
         if !is_next
             || !is_host
             || self.running_host(None).is_some()
             || self.copies.wanted().count() > 1
         {
-            return None;
+            return Err(Stale);
         }
 
         let mut former = self.copies.placed.values().filter_map(|copy| self.data_of(copy.node));
@@ -211,9 +214,9 @@ impl State {
             copies.take(CopyStep::Start(to, bot_shard, StartReason::Missing));
         }
         if self.bot_stop.is_stopped() {
-            self.switch_bot(self.bot_stop.switches.wrapping_add(1));
+            self.switch_bot(self.bot_stop.switches.wrapping_add(1))?;
         }
         self.allow_takeovers();
-        Some(())
+        Ok(())
     }
 }

@@ -10,7 +10,7 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{BotCopy, CopyStep, HomeCommand, StartReason};
-use crate::state::{NodePresence, State};
+use crate::state::{NodePresence, Stale, State};
 use apolo_base::model::{BootEpoch, BotShard, Format, NodeId};
 
 /// Where the copy of one bot shard, or of the whole bot, belongs. New variants go to the end.
@@ -139,36 +139,40 @@ impl State {
         HomeCommand::Choose { number: self.homes.choices + 1, node, bot_shard }
     }
 
-    /// `None` if the command is stale.
-    pub(super) fn change_homes(&mut self, command: &HomeCommand) -> Option<()> {
+    pub(super) fn change_homes(&mut self, command: &HomeCommand) -> Result<(), Stale> {
         match *command {
-            _ if self.format < Format::HOMES => None,
+            _ if self.format < Format::HOMES => Err(Stale),
             HomeCommand::Choose { number, node, bot_shard } => {
                 self.choose_home(number, node, bot_shard)
             }
             HomeCommand::Decline(node, boot) => {
-                self.nodes.get(&node).filter(|record| record.boot == boot)?;
+                self.nodes.get(&node).filter(|record| record.boot == boot).ok_or(Stale)?;
                 self.homes.declined.retain(|id, _| self.nodes.contains_key(id));
                 self.homes.declined.insert(node, boot);
-                Some(())
+                Ok(())
             }
         }
     }
 
-    fn choose_home(&mut self, number: u32, to: NodeId, bot_shard: Option<BotShard>) -> Option<()> {
+    fn choose_home(
+        &mut self,
+        number: u32,
+        to: NodeId,
+        bot_shard: Option<BotShard>,
+    ) -> Result<(), Stale> {
         let is_there =
             |copy: &BotCopy| copy.node == to && copy.bot_shard == bot_shard && !copy.is_stopping;
         if number == self.homes.choices {
             // The command may have been proposed twice, but another one may have had its number too.
-            return self.copies.placed.values().any(is_there).then_some(());
+            return if self.copies.placed.values().any(is_there) { Ok(()) } else { Err(Stale) };
         }
-        let index = self.copies.wanted().position(|wanted| wanted == bot_shard)?;
+        let index = self.copies.wanted().position(|wanted| wanted == bot_shard).ok_or(Stale)?;
         let is_host = self.staying_hosts().any(|(id, _)| id == to);
         if number != self.homes.choices + 1 || !is_host || self.running_host(bot_shard).is_some() {
-            return None;
+            return Err(Stale);
         }
 
-        *self.homes.by_copy.get_mut(index)? = Home::On(to);
+        *self.homes.by_copy.get_mut(index).ok_or(Stale)? = Home::On(to);
         self.homes.choices = number;
         let copies = Arc::make_mut(&mut self.copies);
         copies.revision += 1;
@@ -177,7 +181,7 @@ impl State {
             copies.take(CopyStep::Start(to, bot_shard, StartReason::Missing));
         }
         self.allow_takeovers();
-        Some(())
+        Ok(())
     }
 
     /// Lets the homes follow the copies, the hosts' settings and `--bot-shards`. Call this after a change of any of them.

@@ -37,7 +37,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::claims::{Claim, ClaimRequest, ClaimStatus};
-use super::{NodePresence, NodeRecord, Outcome, State};
+use super::{NodePresence, NodeRecord, Outcome, Stale, State};
 use crate::state::earlier;
 use apolo_base::model::{BotShard, Format, NodeId, ShardTotal};
 
@@ -138,31 +138,32 @@ impl Copies {
         }
     }
 
-    /// `None` if the command is stale.
-    fn apply(&mut self, command: CopyCommand) -> Option<()> {
+    fn apply(&mut self, command: CopyCommand) -> Result<(), Stale> {
         match command {
             CopyCommand::Plan(revision, steps) => {
                 if revision != self.revision {
-                    return None;
+                    return Err(Stale);
                 }
                 steps.into_iter().for_each(|step| self.take(step));
             }
-            CopyCommand::Report(id, report) => self.placed.get_mut(&id)?.report = report,
+            CopyCommand::Report(id, report) => {
+                self.placed.get_mut(&id).ok_or(Stale)?.report = report
+            }
             CopyCommand::Ended(id) => drop(self.placed.remove(&id)),
             CopyCommand::Deploy(number) if number == self.deploy => {}
             CopyCommand::Deploy(number) => {
                 if number <= self.deploy || self.deploying().is_some() {
-                    return None;
+                    return Err(Stale);
                 }
                 self.deploy = number;
                 self.deploy_failure = None;
             }
             CopyCommand::Deployed { copy, number, failure } => {
                 if number != self.deploy || self.deploying() != Some(copy) {
-                    return None;
+                    return Err(Stale);
                 }
                 if failure.is_none() {
-                    let copy = self.placed.get_mut(&copy)?;
+                    let copy = self.placed.get_mut(&copy).ok_or(Stale)?;
                     copy.deployed = number;
                     copy.report.ends_since_ready = 0;
                 }
@@ -172,9 +173,9 @@ impl Copies {
             | CopyCommand::Describe(..)
             | CopyCommand::Control(_)
             | CopyCommand::Data(_)
-            | CopyCommand::Home(_) => return None,
+            | CopyCommand::Home(_) => return Err(Stale),
         }
-        Some(())
+        Ok(())
     }
 }
 
@@ -280,9 +281,9 @@ impl State {
         Outcome::Applied
     }
 
-    fn control_bot(&mut self, command: ControlCommand) -> Option<()> {
+    fn control_bot(&mut self, command: ControlCommand) -> Result<(), Stale> {
         match command {
-            _ if earlier::lacks_bot_control(self.format) => None,
+            _ if earlier::lacks_bot_control(self.format) => Err(Stale),
             ControlCommand::Code(node, boot, code) => self.note_code(node, boot, code),
             ControlCommand::Judge(id, boot, failure) => self.judge_copy(id, boot, failure),
             ControlCommand::Switch(switches) => self.switch_bot(switches),
@@ -291,22 +292,22 @@ impl State {
         }
     }
 
-    fn keep_processes(&mut self, number: u32) -> Option<()> {
+    fn keep_processes(&mut self, number: u32) -> Result<(), Stale> {
         if self.format < Format::HOMES || number <= self.copies.deploy {
-            return None;
+            return Err(Stale);
         }
         let copies = Arc::make_mut(&mut self.copies);
         copies.apply(CopyCommand::Deploy(number))?;
         copies.placed.values_mut().for_each(|copy| copy.deployed = number);
         self.releases.failures.clear();
-        Some(())
+        Ok(())
     }
 
-    fn change_data(&mut self, command: DataCommand) -> Option<()> {
+    fn change_data(&mut self, command: DataCommand) -> Result<(), Stale> {
         match command {
-            _ if earlier::lacks_bot_data(self.format) => None,
+            _ if earlier::lacks_bot_data(self.format) => Err(Stale),
             DataCommand::Note(number, node, note) => self.note_deploy(number, node, note),
-            _ if self.format >= Format::HOMES => None,
+            _ if self.format >= Format::HOMES => Err(Stale),
             DataCommand::List(node, boot, data) => self.note_data(node, boot, data),
             DataCommand::StartOn(node, handover) => self.hand_over(node, handover),
         }
@@ -325,15 +326,9 @@ impl State {
             CopyCommand::Describe(node, boot, findings) => {
                 return self.describe_host(node, boot, findings);
             }
-            CopyCommand::Control(command) => {
-                return self.control_bot(command).map_or(Outcome::Stale, |()| Outcome::Applied);
-            }
-            CopyCommand::Data(command) => {
-                return self.change_data(command).map_or(Outcome::Stale, |()| Outcome::Applied);
-            }
-            CopyCommand::Home(command) => {
-                return self.change_homes(&command).map_or(Outcome::Stale, |()| Outcome::Applied);
-            }
+            CopyCommand::Control(command) => return self.control_bot(command).into(),
+            CopyCommand::Data(command) => return self.change_data(command).into(),
+            CopyCommand::Home(command) => return self.change_homes(&command).into(),
             CopyCommand::Deploy(_) if self.bot_stop.is_stopped() => return Outcome::Stale,
             CopyCommand::Deploy(number) if number > self.copies.deploy => {
                 self.releases.failures.clear()
@@ -341,7 +336,8 @@ impl State {
             CopyCommand::Plan(revision, ref steps) if revision == self.copies.revision => {
                 for step in steps {
                     if let CopyStep::Fail(id) = step {
-                        self.blame_copy(*id);
+                        // A copy that is gone can't be blamed, and the other steps still count.
+                        _ = self.blame_copy(*id);
                     }
                 }
             }
@@ -351,7 +347,7 @@ impl State {
         let starts_process =
             matches!(&command, CopyCommand::Plan(_, steps) if steps.iter().any(is_start));
         let deploy = self.copies.deploy;
-        if Arc::make_mut(&mut self.copies).apply(command).is_none() {
+        if Arc::make_mut(&mut self.copies).apply(command).is_err() {
             return Outcome::Stale;
         }
         if self.copies.deploy != deploy {

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::CopyId;
-use crate::state::State;
 use crate::state::earlier;
+use crate::state::{Stale, State};
 use apolo_base::model::{BootEpoch, NodeId};
 
 /// How many passed releases are remembered although no host has them any more. A rollback to a remembered release needs
@@ -116,12 +116,12 @@ impl State {
         node: NodeId,
         boot: BootEpoch,
         code: HostCode,
-    ) -> Option<()> {
-        self.nodes.get(&node).filter(|it| it.boot == boot)?;
+    ) -> Result<(), Stale> {
+        self.nodes.get(&node).filter(|it| it.boot == boot).ok_or(Stale)?;
         self.releases.codes.retain(|id, _| self.nodes.contains_key(id));
         self.releases.failures.retain(|id, _| self.nodes.contains_key(id));
         self.releases.codes.insert(node, (boot, code));
-        Some(())
+        Ok(())
     }
 
     /// Records the verdict on a copy. With a `failure`, the copy's host has failed. Without one, the host's release has
@@ -133,12 +133,12 @@ impl State {
         id: CopyId,
         boot: BootEpoch,
         failure: Option<String>,
-    ) -> Option<()> {
-        let node = self.copies.placed.get(&id).filter(|it| !it.is_stopping)?.node;
-        self.nodes.get(&node).filter(|it| it.boot == boot)?;
+    ) -> Result<(), Stale> {
+        let node = self.copies.placed.get(&id).filter(|it| !it.is_stopping).ok_or(Stale)?.node;
+        self.nodes.get(&node).filter(|it| it.boot == boot).ok_or(Stale)?;
         if let Some(failure) = failure {
             self.releases.failures.insert(node, (boot, failure));
-            return Some(());
+            return Ok(());
         }
         let release =
             if self.has_passed(node) { None } else { self.release_of(node).map(str::to_owned) };
@@ -149,23 +149,23 @@ impl State {
             |name: &String| codes.values().all(|(_, it)| it.release.as_ref() != Some(name));
         let excess = passed.iter().filter(|it| is_former(it)).count().saturating_sub(FORMER_MAX);
         passed.extract_if(.., |it| is_former(it)).take(excess).for_each(drop);
-        Some(())
+        Ok(())
     }
 
     /// A copy that never gets ready may bring no verdict from its host. So when the leader stops such a copy, this records
     /// the failure, with a reason from the copy's last report.
-    pub(super) fn blame_copy(&mut self, id: CopyId) -> Option<()> {
+    pub(super) fn blame_copy(&mut self, id: CopyId) -> Result<(), Stale> {
         if earlier::lacks_bot_control(self.format) {
-            return None;
+            return Err(Stale);
         }
-        let copy = self.copies.placed.get(&id)?;
+        let copy = self.copies.placed.get(&id).ok_or(Stale)?;
         let failure = match &copy.report.last_end {
             Some(how) if copy.report.ends_since_ready > 0 => {
                 format!("its processes have ended again and again ({how})")
             }
             _ => "it was not ready in time".to_owned(),
         };
-        self.judge_copy(id, self.offer_of(copy.node)?.boot, Some(failure))
+        self.judge_copy(id, self.offer_of(copy.node).ok_or(Stale)?.boot, Some(failure))
     }
 
     fn is_passed_release(&self, release: &str) -> bool {

@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{CopyId, CopyReport};
-use crate::state::State;
 use crate::state::earlier;
+use crate::state::{Stale, State};
 
 /// Whether the operator has stopped the bot.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -34,9 +34,13 @@ impl State {
         &self.bot_stop
     }
 
-    pub(super) fn switch_bot(&mut self, switches: u32) -> Option<()> {
+    pub(super) fn switch_bot(&mut self, switches: u32) -> Result<(), Stale> {
+        // The command may have been proposed twice.
+        if switches == self.bot_stop.switches {
+            return Ok(());
+        }
         if switches != self.bot_stop.switches.wrapping_add(1) {
-            return (switches == self.bot_stop.switches).then_some(());
+            return Err(Stale);
         }
         *self.bot_stop = BotStop { switches, ended: BTreeSet::new() };
         let copies = Arc::make_mut(&mut self.copies);
@@ -57,14 +61,14 @@ impl State {
             }
             self.allow_takeovers();
         }
-        Some(())
+        Ok(())
     }
 
-    pub(super) fn note_stopped(&mut self, id: CopyId, switches: u32) -> Option<()> {
+    pub(super) fn note_stopped(&mut self, id: CopyId, switches: u32) -> Result<(), Stale> {
         if switches != self.bot_stop.switches {
-            return None;
+            return Err(Stale);
         }
         self.bot_stop.ended.insert(id);
-        Some(())
+        Ok(())
     }
 }

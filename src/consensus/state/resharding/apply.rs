@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, Resharding, SideSet, Switch};
-use crate::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
+use crate::state::{ClusterConfig, Command, Outcome, Shard, Stale, State, shared::CopyOnWrite};
 use apolo_base::hooks::{PlantedFault, is_planted};
 use apolo_base::model::{
     Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
@@ -21,19 +21,22 @@ impl State {
         let applied = match command {
             ReshardCommand::Begin { from, to, options, at } => self.begin(from, to, options, at),
             ReshardCommand::NoteProgress(set, progress) => {
-                self.attempt_of(set).map(|attempt| attempt.progress = progress)
+                self.attempt_of(set).map(|attempt| attempt.progress = progress).ok_or(Stale)
             }
             ReshardCommand::NoteCalls(shard, epoch, changes) => {
                 self.note_calls(shard, epoch, changes)
             }
             ReshardCommand::Pause(set) => self.pause(index, set),
-            ReshardCommand::CancelPause(pause) => {
-                (self.resharding.pause() == Some(pause)).then(|| self.cancel_pause())
+            ReshardCommand::CancelPause(pause) if self.resharding.pause() == Some(pause) => {
+                self.cancel_pause();
+                Ok(())
             }
             ReshardCommand::Switch(switch) => self.switch(index, switch),
-            ReshardCommand::Close(set, reason) => {
-                self.has_side(set).then(|| self.close_side(reason))
+            ReshardCommand::Close(set, reason) if self.has_side(set) => {
+                self.close_side(reason);
+                Ok(())
             }
+            ReshardCommand::CancelPause(_) | ReshardCommand::Close(..) => Err(Stale),
             ReshardCommand::CloseIdle(set, shards) => self.close_idle(set, &shards),
             ReshardCommand::Skip(shard, epoch, session, events) => {
                 self.skip_events(shard, epoch, session, &events)
@@ -41,7 +44,7 @@ impl State {
             ReshardCommand::Replace { from, to } => self.replace(from, to),
             ReshardCommand::Narrow { from, removed } => self.narrow(from, removed),
         };
-        applied.map_or(Outcome::Stale, |()| Outcome::Applied)
+        applied.into()
     }
 
     /// Ends a pause if the command may change an owner, a session or the leader. Call this before applying it.
@@ -92,10 +95,10 @@ impl State {
         config: ClusterConfig,
         options: ReshardOptions,
         since: UnixMillis,
-    ) -> Option<()> {
+    ) -> Result<(), Stale> {
         let fits = self.cluster_config == Some(from) && config.application == from.application;
         if !fits || self.resharding.side.is_some() {
-            return None;
+            return Err(Stale);
         }
         let resharding = &mut *self.resharding;
         let set = resharding.next_set();
@@ -107,14 +110,19 @@ impl State {
         resharding.side = Some(SideSet { set, config, shards, since, calls, bot_user, attempt });
         resharding.last = set;
         resharding.aborted = None;
-        Some(())
+        Ok(())
     }
 
-    fn note_calls(&mut self, shard: ShardId, epoch: Epoch, changes: CallChanges) -> Option<()> {
-        if !shard.is_side() || self.shard(shard)?.epoch() != Some(epoch) {
-            return None;
+    fn note_calls(
+        &mut self,
+        shard: ShardId,
+        epoch: Epoch,
+        changes: CallChanges,
+    ) -> Result<(), Stale> {
+        if !shard.is_side() || self.shard(shard).ok_or(Stale)?.epoch() != Some(epoch) {
+            return Err(Stale);
         }
-        let side = self.resharding.side.as_mut()?;
+        let side = self.resharding.side.as_mut().ok_or(Stale)?;
         side.bot_user = side.bot_user.max(changes.user);
         for (guild, is_in_call) in changes.calls {
             if is_in_call {
@@ -123,7 +131,7 @@ impl State {
                 side.calls.remove(&guild);
             }
         }
-        Some(())
+        Ok(())
     }
 
     fn skip_events(
@@ -132,28 +140,30 @@ impl State {
         epoch: Epoch,
         session: SessionNumber,
         events: &[Sequence],
-    ) -> Option<()> {
-        let checkpoint = self.shards.get(&id).filter(|it| it.epoch() == Some(epoch))?.checkpoint();
+    ) -> Result<(), Stale> {
+        let checkpoint =
+            self.shards.get(&id).filter(|it| it.epoch() == Some(epoch)).ok_or(Stale)?.checkpoint();
         if checkpoint.session != session {
-            return None;
+            return Err(Stale);
         }
         let before = self.skipped_by(id).cloned().unwrap_or_default();
         let skipped = before.with(checkpoint.sequence, events);
         self.resharding.skipped.insert(id, (session, skipped));
-        Some(())
+        Ok(())
     }
 
-    fn pause(&mut self, index: LogIndex, set: ShardSet) -> Option<()> {
+    fn pause(&mut self, index: LogIndex, set: ShardSet) -> Result<(), Stale> {
         let is_steady = |shard: &Shard| {
             shard.assignment().is_some() && shard.session().is_some() && shard.handoff().is_none()
         };
         if !self.all_shards().all(|(_, shard)| is_steady(shard)) {
-            return None;
+            return Err(Stale);
         }
-        let attempt = self.attempt_of(set).filter(|attempt| attempt.pause.is_none())?;
+        let attempt =
+            self.attempt_of(set).filter(|attempt| attempt.pause.is_none()).ok_or(Stale)?;
         attempt.pause = Some(index);
         attempt.pauses += 1;
-        Some(())
+        Ok(())
     }
 
     fn cancel_pause(&mut self) {
@@ -162,20 +172,21 @@ impl State {
         }
     }
 
-    fn switch(&mut self, index: LogIndex, switch: Switch) -> Option<()> {
+    fn switch(&mut self, index: LogIndex, switch: Switch) -> Result<(), Stale> {
         // 1. Check that nothing has changed since the leader's comparison.
         let Switch { pause, delivered, skipped, at } = switch;
-        let ((new, attempt), old_config) = (self.resharding.pending()?, self.cluster_config?);
+        let ((new, attempt), old_config) =
+            (self.resharding.pending().ok_or(Stale)?, self.cluster_config.ok_or(Stale)?);
         let mut resumes =
             new.shards.values().map(|shard| shard.checkpoint().sequence).zip(&skipped);
         let fits = (attempt.pause == Some(pause) || is_planted(PlantedFault::LateSwitch))
             && (delivered.len(), skipped.len()) == (self.shards.len(), new.shards.len())
             && resumes.all(|(checkpoint, skipped)| checkpoint < skipped.first_kept());
         if !fits {
-            return None;
+            return Err(Stale);
         }
         let may_repeat = attempt.options.allows_repeats;
-        let new = self.resharding.side.take()?;
+        let new = self.resharding.side.take().ok_or(Stale)?;
 
         // 2. Give the new shards their plain ids, a new epoch and a new session number.
         self.note_sessions(0);
@@ -213,14 +224,14 @@ impl State {
         );
         resharding.side = Some(old).filter(|old| !old.shards.is_empty());
         resharding.remember(old_config);
-        Some(())
+        Ok(())
     }
 
     /// Nothing can be compared with a closed shard. To the nodes this looks like a switch, after which every session is lost.
-    fn replace(&mut self, from: ClusterConfig, to: ClusterConfig) -> Option<()> {
+    fn replace(&mut self, from: ClusterConfig, to: ClusterConfig) -> Result<(), Stale> {
         let fits = self.cluster_config == Some(from) && to.application == from.application;
         if !fits || !self.is_mended_by(to.total) {
-            return None;
+            return Err(Stale);
         }
         self.reshard(from.total, to);
         self.shards.values_mut().for_each(|shard| *shard = Shard::default());
@@ -231,19 +242,19 @@ impl State {
         resharding.last = set;
         resharding.aborted = None;
         resharding.remember(from);
-        Some(())
+        Ok(())
     }
 
-    fn narrow(&mut self, from: ClusterConfig, removed: u64) -> Option<()> {
+    fn narrow(&mut self, from: ClusterConfig, removed: u64) -> Result<(), Stale> {
         if self.cluster_config != Some(from) {
-            return None;
+            return Err(Stale);
         }
         if self.resharding.pending().is_some() {
             self.close_side("Discord has withdrawn an intent".to_owned());
         }
         self.cluster_config = Some(ClusterConfig { intents: from.intents & !removed, ..from });
         self.resharding.remember(from);
-        Some(())
+        Ok(())
     }
 
     fn close_side(&mut self, reason: String) {
@@ -254,12 +265,16 @@ impl State {
         self.guild_counts.retain(|id, _| !id.is_side());
     }
 
-    fn close_idle(&mut self, set: ShardSet, shards: &[ShardId]) -> Option<()> {
-        let old =
-            self.resharding.side.as_ref().filter(|it| it.set == set && it.attempt.is_none())?;
+    fn close_idle(&mut self, set: ShardSet, shards: &[ShardId]) -> Result<(), Stale> {
+        let old = self
+            .resharding
+            .side
+            .as_ref()
+            .filter(|it| it.set == set && it.attempt.is_none())
+            .ok_or(Stale)?;
         let idle = &BTreeSet::from_iter(shards.iter().copied()) - &old.shards_with_calls();
         self.remove_old_shards(&idle);
-        Some(())
+        Ok(())
     }
 
     fn remove_old_shards(&mut self, ids: &BTreeSet<ShardId>) {
