@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{net::UnixStream, time::timeout};
 use url::{Url, form_urlencoded::byte_serialize};
 
-use apolo_base::config::{ClientFlags, Config};
+use apolo_base::config::{ClientFlags, Config, SettingKey};
 use apolo_base::model::Token;
 use apolo_ports::api::{ChangeResult, DeployOptions, LogsView, StatusView, Unhalted};
 use apolo_ports::http::{FORGOTTEN, NO_SUCH_PATH, SOCKET_FILE, SocketPath};
@@ -366,7 +366,7 @@ impl ApiClient {
 }
 
 fn no_node(config: &Config, whom: &str) -> CommandFailure {
-    let origin = config.origin("data-dir");
+    let origin = config.origin(SettingKey::DataDir.as_str());
     let dev = RunningDev::instead_of(config).map(|it| {
         format!(" For the `apolo dev` of this folder, add --data-dir {}", it.data_dir.display())
     });

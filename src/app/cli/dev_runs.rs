@@ -12,7 +12,7 @@ use std::{
 use rustix::process::geteuid;
 
 use super::{CommandFailure, client::ApiClient, configure::configure};
-use apolo_base::config::{ClientFlags, Config, Environment, Origin};
+use apolo_base::config::{ClientFlags, Config, Environment, SettingKey};
 use apolo_ports::http::SocketPath;
 
 /// The flags of a command that asks the `apolo dev` of its folder if they name no node. Other commands take plain
@@ -61,7 +61,7 @@ impl FlagsOrDev {
 impl RunningDev {
     /// `None` if the configuration names a node, or one runs in the default directory.
     pub(super) fn instead_of(config: &Config) -> Option<Self> {
-        let is_unnamed = config.endpoint.is_none() && config.origin("data-dir") == Origin::Default;
+        let is_unnamed = config.endpoint.is_none() && !config.is_set(SettingKey::DataDir);
         if !is_unnamed {
             return None;
         }

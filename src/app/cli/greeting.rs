@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::output::reached;
 use crate::app::node::OwnBotLink;
-use apolo_base::config::{Config, LogFormat, Origin};
+use apolo_base::config::{Config, LogFormat, SettingKey};
 use apolo_base::log::info;
 use apolo_base::model::escaped;
 use apolo_base::telemetry;
@@ -33,7 +33,7 @@ const NAME_EVERY: Duration = Duration::from_millis(50);
 pub(super) fn shorten_log(config: &mut Config) -> bool {
     let has_peers = !config.peers.is_empty() || config.discover.is_some();
     let is_short = config.log_format == LogFormat::Text
-        && config.origin("log-level") == Origin::Default
+        && !config.is_set(SettingKey::LogLevel)
         && (config.runs_bot || !has_peers && io::stderr().is_terminal());
     if is_short {
         config.log_level = [QUIET_LOG, if has_peers { CLUSTER_LOG } else { "" }].concat();

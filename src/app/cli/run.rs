@@ -12,7 +12,7 @@ use super::{
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
 use crate::app::supervisor::{BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor};
-use apolo_base::config::{Config, NodeFlags, Origin, WrongMention};
+use apolo_base::config::{Config, NodeFlags, SettingKey, WrongMention};
 use apolo_base::log::info;
 use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal};
 use apolo_base::telemetry;
@@ -211,8 +211,8 @@ async fn with_bot(
 /// It waits for none if no bot can connect. Without --bot-addr, it waits only if `wait-for` or `gateway-addr` is set, because older
 /// versions did not wait in this case.
 pub(super) fn consumers(config: &Config) -> Consumers {
-    let is_asked_for = !matches!(config.origin("wait-for"), Origin::Default);
-    let is_gateway_set = !matches!(config.origin("gateway-addr"), Origin::Default);
+    let is_asked_for = config.is_set(SettingKey::WaitFor);
+    let is_gateway_set = config.is_set(SettingKey::GatewayAddr);
     let waits = config.bot_addr.is_some()
         || config.gateway_addr.is_some() && (is_gateway_set || is_asked_for);
     let required = config.wait_for.iter().filter_map(|name| Group::new(name).ok());

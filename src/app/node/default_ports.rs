@@ -7,7 +7,7 @@ use std::{
 
 use tokio::net::TcpListener;
 
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 use apolo_base::log::info;
 use apolo_ports::http::{self, BindError, Port};
 use apolo_ports::listener::OpenPort;
@@ -21,12 +21,12 @@ pub(super) async fn open(
 ) -> Result<OpenPort, BindError> {
     let usual = Config::default();
     let (key, usual, name) = match port {
-        Port::Http => ("http-addr", Some(usual.http_addr), "the dashboard"),
-        Port::Bot => ("bot-addr", usual.bot_addr, "the WebSocket API"),
-        Port::Gateway => ("gateway-addr", usual.gateway_addr, "the gateway"),
+        Port::Http => (SettingKey::HttpAddr, Some(usual.http_addr), "the dashboard"),
+        Port::Bot => (SettingKey::BotAddr, usual.bot_addr, "the WebSocket API"),
+        Port::Gateway => (SettingKey::GatewayAddr, usual.gateway_addr, "the gateway"),
     };
     // A program in Rust sets an address without an origin.
-    let is_default = config.origin(key) == Origin::Default && usual == Some(address);
+    let is_default = !config.is_set(key) && usual == Some(address);
     let listener = match bound {
         Some(listener) => Ok(listener),
         None => http::bind(port, address).await,
@@ -47,9 +47,8 @@ pub(super) async fn open(
 /// Two nodes that start together both see a free port, so it goes to the one that has got its `gateway` as configured.
 pub(super) fn choose_quic_port(config: &mut Config, gateway: Option<SocketAddr>) {
     let is_single = config.expect == 1 && config.peers.is_empty() && config.discover.is_none();
-    let may_move = config.runs_bot && is_single && config.origin("quic-addr") == Origin::Default;
-    let is_second =
-        config.origin("gateway-addr") == Origin::Default && gateway != config.gateway_addr;
+    let may_move = config.runs_bot && is_single && !config.is_set(SettingKey::QuicAddr);
+    let is_second = !config.is_set(SettingKey::GatewayAddr) && gateway != config.gateway_addr;
     if may_move && (is_second || UdpSocket::bind(config.quic_addr).is_err()) {
         let port = config.quic_addr.port();
         info!(

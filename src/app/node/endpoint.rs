@@ -9,7 +9,7 @@ use super::{
     BotOutput, LastCall, NodeError, consumers::BotPort, copy_signs::CopySigns, default_ports,
     rest::RestService,
 };
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 use apolo_base::log::{info, warn};
 use apolo_ports::consumer::Consumers;
 use apolo_ports::http::Port;
@@ -99,7 +99,7 @@ impl Endpoints {
 
 /// The address of the cluster's gateway, if the node opens it.
 pub(crate) fn gateway_address(config: &Config) -> Option<SocketAddr> {
-    let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
+    let is_default = !config.is_set(SettingKey::GatewayAddr);
     let is_chosen = !is_default || config.gateway_addr != Config::default().gateway_addr;
     let address = config.gateway_addr?;
     if !config.guild_state && is_chosen {
@@ -113,7 +113,7 @@ pub(crate) fn gateway_address(config: &Config) -> Option<SocketAddr> {
 /// If several nodes run on one machine, they have the same default address, and only the first one gets the port.
 async fn bind_gateway(config: &Config) -> Result<Option<OpenPort>, NodeError> {
     let Some(address) = gateway_address(config) else { return Ok(None) };
-    let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
+    let is_default = !config.is_set(SettingKey::GatewayAddr);
     match default_ports::open(Port::Gateway, address, None, config).await {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if is_default && error.reason.kind() == io::ErrorKind::AddrInUse => {

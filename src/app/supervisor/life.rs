@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 
 /// How often to look at a process.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -120,13 +120,13 @@ impl HangRule {
     /// A kill loses what the bot has not saved, and a debugger's breakpoint looks like a hang. So the default only warns,
     /// unless the bot keeps nothing on its machine.
     pub(super) fn of(config: &Config) -> Self {
-        let only_warns = !config.bot_moves && config.origin("hang-timeout") == Origin::Default;
+        let only_warns = !config.bot_moves && !config.is_set(SettingKey::HangTimeout);
         Self { timeout: config.hang_timeout, only_warns }
     }
 
     /// The rule for a new process, while the old one can still take over again.
     pub(super) fn on_trial(config: &Config) -> Self {
-        let is_set = config.origin("hang-timeout") != Origin::Default;
+        let is_set = config.is_set(SettingKey::HangTimeout);
         let timeout = if is_set { config.hang_timeout } else { Some(TRIAL_TIMEOUT) };
         Self { timeout, only_warns: false }
     }

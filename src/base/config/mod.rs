@@ -25,6 +25,7 @@ mod flags;
 pub mod fuzz;
 mod hold_notes;
 mod intents;
+mod key;
 mod load;
 mod notify;
 mod presence;
@@ -43,6 +44,8 @@ pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
 pub use hold_notes::{HoldNotes, Note};
 pub use intents::{INTENTS, Intents, NamedIntent};
+#[doc(hidden)]
+pub use key::SettingKey;
 pub use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, Loaded, SECRETS, host_name, load};
 pub use notify::{NOTIFY_URL_VARIABLE, NotifyUrl, WrongMention};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
@@ -236,7 +239,7 @@ impl Config {
     /// Takes the token from the bot's `.env` file, and the intents from its IDENTIFY, unless they are set.
     #[doc(hidden)]
     pub fn adapt_to_bot(&mut self, dot_env: &Path) -> Result<(), ConfigError> {
-        self.takes_bots_intents = self.origin("intents") == Origin::Default;
+        self.takes_bots_intents = !self.is_set(SettingKey::Intents);
         self.find_token(dot_env)
     }
 
@@ -269,7 +272,7 @@ impl Config {
         }
         Err(ConfigError::Conflict(format!(
             "hold-commands ({}) needs the bot's command after `--`, as in `apolo run --hold-commands 2min -- node bot.js`: a late answer works only if the bot sends it to the node that gave it the command",
-            self.origin("hold-commands")
+            self.origin(SettingKey::HoldCommands.as_str())
         )))
     }
 

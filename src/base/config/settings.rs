@@ -5,7 +5,8 @@ use url::Url;
 use crate::model::ShardTotal;
 
 use super::{
-    Config, HoldNotes, Intents, Invalid, Presence, RestLimit, bot_settings, notify, value,
+    Config, HoldNotes, Intents, Invalid, Presence, RestLimit, SettingKey, bot_settings, notify,
+    value,
 };
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
@@ -54,7 +55,7 @@ impl Setting {
 /// (`DISCORD_TOKEN`, `APOLO_API_TOKEN`, `APOLO_BOT_TOKEN`, each also with `_FILE`).
 pub const SETTINGS: &[Setting] = &[
     Setting {
-        key: "data-dir",
+        key: SettingKey::DataDir.as_str(),
         env: &["APOLO_DATA_DIR"],
         placeholder: "DIR",
         help: "Directory for the node's log, identity and socket",
@@ -87,7 +88,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.name.clone()),
     },
     Setting {
-        key: "http-addr",
+        key: SettingKey::HttpAddr.as_str(),
         env: &["APOLO_HTTP_ADDR"],
         placeholder: "ADDR",
         help: "Address for probes, metrics, the API and the dashboard",
@@ -98,7 +99,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.http_addr.to_string()),
     },
     Setting {
-        key: "bot-addr",
+        key: SettingKey::BotAddr.as_str(),
         env: &["APOLO_BOT_ADDR"],
         placeholder: "ADDR",
         help: "Address for consumers (WebSocket, not encrypted), or none",
@@ -111,7 +112,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| config.bot_addr.map(|address| address.to_string()),
     },
     Setting {
-        key: "gateway-addr",
+        key: SettingKey::GatewayAddr.as_str(),
         env: &["APOLO_GATEWAY_ADDR"],
         placeholder: "ADDR",
         help: "Address where bots in any library connect instead of to Discord (not encrypted), or none",
@@ -135,7 +136,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(if config.spares { "on" } else { "off" }.to_owned()),
     },
     Setting {
-        key: "repeats",
+        key: SettingKey::Repeats.as_str(),
         env: &["APOLO_REPEATS"],
         placeholder: "WHEN",
         help: "After a crash, deliver the events again that the bot may have read: on, or off to drop them",
@@ -166,7 +167,7 @@ pub const SETTINGS: &[Setting] = &[
     bot_settings::MOVES,
     bot_settings::WEB_FORWARD,
     Setting {
-        key: "hang-timeout",
+        key: SettingKey::HangTimeout.as_str(),
         env: &["APOLO_HANG_TIMEOUT"],
         placeholder: "TIME",
         help: "Restart a bot's command that has answered nothing for this long; unless it is set or the bot may move, apolo only warns",
@@ -180,7 +181,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| config.hang_timeout.map(value::shown_span),
     },
     Setting {
-        key: "hold-commands",
+        key: SettingKey::HoldCommands.as_str(),
         env: &["APOLO_HOLD_COMMANDS"],
         placeholder: "TIME",
         help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev --nodes uses 2min",
@@ -240,7 +241,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.rest_limit.to_string()),
     },
     Setting {
-        key: "wait-for",
+        key: SettingKey::WaitFor.as_str(),
         env: &["APOLO_WAIT_FOR"],
         placeholder: "GROUPS",
         help: "Consumer groups that every event waits for; with none, events also pass without a consumer",
@@ -251,7 +252,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| value::shown(&config.wait_for),
     },
     Setting {
-        key: "quic-addr",
+        key: SettingKey::QuicAddr.as_str(),
         env: &["APOLO_QUIC_ADDR"],
         placeholder: "ADDR",
         help: "Address for the other nodes (UDP)",
@@ -385,7 +386,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.discord_api.to_string()),
     },
     Setting {
-        key: "intents",
+        key: SettingKey::Intents.as_str(),
         env: &["DISCORD_INTENTS"],
         placeholder: "NAMES",
         help: "Events to ask Discord for",
@@ -521,7 +522,7 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.log_format.as_str().to_owned()),
     },
     Setting {
-        key: "log-level",
+        key: SettingKey::LogLevel.as_str(),
         env: &["APOLO_LOG", "RUST_LOG"],
         placeholder: "LEVEL",
         help: "Log level, or directives such as info,apolo::gateway=debug",

@@ -7,12 +7,12 @@ use crate::app::cli::{
     CommandFailure,
     output::{reached, say, thousands},
 };
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 use apolo_ports::api::BacklogView;
 
 /// Whether the user has set the gateway's address. It is then an error if the port is in use.
 pub(super) fn is_given(config: &Config) -> bool {
-    !matches!(config.origin("gateway-addr"), Origin::Default)
+    config.is_set(SettingKey::GatewayAddr)
 }
 
 /// The address for the gateway, unless the settings turn it off.

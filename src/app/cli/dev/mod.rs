@@ -38,7 +38,7 @@ use super::{
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
 use crate::app::supervisor::{BotRules, CopyRunner, Supervisor};
-use apolo_base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
+use apolo_base::config::{Config, Environment, Intents, NodeFlags, SettingKey, load};
 use apolo_base::model::{ShardTotal, Token};
 use apolo_base::telemetry;
 use apolo_ports::consumer::PATH;
@@ -147,10 +147,10 @@ impl Arguments {
         if self.nodes == 1 {
             return Ok(());
         }
-        if config.origin("repeats") == Origin::Default {
+        if !config.is_set(SettingKey::Repeats) {
             self.flags = self.flags.clone().or("repeats", "on");
         }
-        if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
+        if !self.command.is_empty() && !config.is_set(SettingKey::HoldCommands) {
             self.flags = self.flags.clone().or("hold-commands", "2min");
         }
         Ok(())
@@ -340,14 +340,14 @@ fn single_config(
         // No other node connects to this port, and several runs may be active at once.
         config.quic_addr = ([127, 0, 0, 1], 0).into();
     }
-    if arguments.needs_sandbox() && config.origin("bot-addr") == Origin::Default {
+    if arguments.needs_sandbox() && !config.is_set(SettingKey::BotAddr) {
         // In the sandbox, a port can't give way to the bot. The bot finds this one in a variable.
         config.bot_addr.iter_mut().for_each(|address| address.set_port(0));
     }
     if !flags.has("wait-for") {
         config.wait_for = Vec::new();
     }
-    if config.origin("intents") == Origin::Default {
+    if !config.is_set(SettingKey::Intents) {
         config.intents = Intents::ALL;
     }
     config.discord_api = simulator.api_url().parse().expect("the simulator's URL parses");

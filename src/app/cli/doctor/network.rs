@@ -9,7 +9,7 @@ use tokio::{net::lookup_host, time::Instant};
 
 use super::{CheckVerdict, Finding, running};
 use crate::app::node;
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 use apolo_ports::http::{self, Port};
 
 /// A working name server answers much sooner. The system waits 5 s for one that does not.
@@ -27,7 +27,7 @@ pub(super) async fn ports(config: &Config) -> Vec<Finding> {
     if let Some(address) = node::gateway_address(config) {
         let mut finding = tcp("gateway port", Port::Gateway, address).await;
         // A node starts without a port that was not asked for, if it is taken.
-        let is_default = config.origin("gateway-addr") == Origin::Default;
+        let is_default = !config.is_set(SettingKey::GatewayAddr);
         if finding.verdict == CheckVerdict::Failure && is_default {
             finding.verdict = CheckVerdict::Warning;
         }

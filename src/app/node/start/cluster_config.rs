@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use apolo_base::config::{Config, Intents, Origin};
+use apolo_base::config::{Config, Intents, SettingKey};
 use apolo_base::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
 };
@@ -34,7 +34,7 @@ impl WantedConfig {
             guilds_per_shard: config.guilds_per_shard,
             intents: config.intents.bits(),
             keeps_intents: config.takes_bots_intents,
-            names_intents: config.origin("intents") != Origin::Default,
+            names_intents: config.is_set(SettingKey::Intents),
             new_sessions,
         }
     }

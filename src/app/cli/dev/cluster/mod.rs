@@ -47,7 +47,7 @@ use crate::app::cli::{
 use crate::app::node::SAME_SIGNAL_WITHIN;
 use crate::app::node::{NodeError, identify_time};
 use crate::app::supervisor::Supervisor;
-use apolo_base::config::{Config, Origin};
+use apolo_base::config::{Config, SettingKey};
 use apolo_base::log::warn;
 use apolo_base::model::{Sequence, Token};
 use apolo_consensus::transport::CertificateAuthority;
@@ -243,7 +243,7 @@ fn plan(
             words.push(format!("--{key}={text}"));
         }
     }
-    if config.origin("intents") == Origin::Default {
+    if !config.is_set(SettingKey::Intents) {
         words.push("--intents=ALL".to_owned());
         // Data of an earlier run may have other intents.
         if root.join("node-1").exists() {
