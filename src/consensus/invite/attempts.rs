@@ -60,7 +60,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_source_has_five_wrong_tokens_a_minute_and_others_have_their_own() {
         let mut attempts = Attempts::default();
-        let (one, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         let began = Instant::now();
 
         for nth in 0..5 {

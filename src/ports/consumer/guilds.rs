@@ -234,7 +234,8 @@ impl Consumers {
         let Ok(place) = Arc::clone(&line.known.places).acquire_owned().await else { return };
         let Some(data) = read(guilds, guild, before).await else { return };
         let text = outgoing::guild(period.shard, &data);
-        let (guilds, is_outdated) = (guilds.clone(), guilds.is_outdated());
+        let is_outdated = guilds.is_outdated();
+        let guilds = guilds.clone();
         let introduction = Some(Introduction { period, guild, guilds, is_outdated, place });
         let _ = line.outbox.send(OutgoingFrame { introduction, ..OutgoingFrame::from(text) }).await;
     }

@@ -82,7 +82,8 @@ async fn a_certificate_without_its_key_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_of_a_ca_that_is_no_longer_trusted_is_refused() {
-    let (ca, old) = (ca(), ca());
+    let old = ca();
+    let ca = ca();
     let both = [old.authority.certificates(), ca.authority.certificates()].concat();
     let expired = given_at(&old, 2, HOUR, days_ago(2)).trusting(both).unwrap();
 

@@ -512,8 +512,8 @@ impl Discord {
             format!("shard {shard} identifies {since:?} after the last shard of its bucket")
         });
         let is_own = |guild: &GuildId| shard_of(*guild, total as usize) == shard;
-        let (own, dispatches): (Vec<_>, _) =
-            (self.guilds.keys().copied().filter(is_own).collect(), Vec::new());
+        let own: Vec<_> = self.guilds.keys().copied().filter(is_own).collect();
+        let dispatches = Vec::new();
         let set = self.connections.get(&id).map(|it| it.set).unwrap_or_default();
         self.sessions.push(Session {
             shard,

@@ -378,7 +378,8 @@ mod tests {
     #[test]
     fn failing_starts_and_a_restart_displace_neither_the_last_process_that_passed_nor_the_last_ready_one()
      {
-        let (output, restarted) = (output(), output());
+        let restarted = output();
+        let output = output();
         for (pid, has_passed) in [(1, true), (2, true), (3, false), (4, false)] {
             write(&output.of_process(pid, None), "", 1);
             output.note_ready(pid, has_passed);

@@ -60,7 +60,8 @@ impl<'a> Chunk<'a> {
     pub(super) fn read(data: &'a str) -> Option<Self> {
         let [nonce, index, count, members] =
             fields(data, ["nonce", "chunk_index", "chunk_count", "members"]);
-        let (index, count): (u32, u32) = (index?.parse().ok()?, count?.parse().ok()?);
+        let index: u32 = index?.parse().ok()?;
+        let count: u32 = count?.parse().ok()?;
         let is_possible = index < count && count <= CHUNKS_MAX;
         is_possible.then_some(Self { nonce: nonce?, index, count, members: members? })
     }

@@ -109,7 +109,8 @@ async fn trial(
     options: &LiveOptions<'_>,
 ) -> Result<Vec<Finding>, String> {
     let total = |shards| ShardTotal::new(shards).map_err(|error| error.to_string());
-    let (total, doubled) = (total(shards)?, total(shards.saturating_mul(2))?);
+    let doubled = total(shards.saturating_mul(2))?;
+    let total = total(shards)?;
     let logins = Logins { bot, total, next: Mutex::new(Ok(Instant::now())) };
     let mut all = [(); 3].map(|()| TrialSeries {
         logins: &logins,

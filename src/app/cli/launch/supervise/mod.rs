@@ -128,8 +128,8 @@ pub(in crate::app::cli) async fn beside<T>(
 ) -> Result<T, CommandFailure> {
     let Some(bot) = bot else { return nodes.await };
     let signals = catch_bot_signals(stop)?;
-    let (bot, open_ports) =
-        (bot.clone().with_signals(signals.clone()), bot.last_call.keep_ports_open());
+    let open_ports = bot.last_call.keep_ports_open();
+    let bot = bot.clone().with_signals(signals.clone());
     let nodes = async {
         let _ended = bot.last_call.begun.drop_guard_ref();
         nodes.await

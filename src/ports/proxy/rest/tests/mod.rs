@@ -406,7 +406,8 @@ struct Queue {
 impl Queue {
     async fn start() -> Self {
         apolo_base::crypto::install_provider();
-        let ((url, scripted), (_, listener)) = (scripted().await, scripted().await);
+        let (_, listener) = scripted().await;
+        let (url, scripted) = scripted().await;
         let (address, limiter) = (listener.local_addr().unwrap(), RestLimiter::new(None));
         let port = RestPort {
             kind: PortKind::Gateway,
