@@ -50,6 +50,7 @@ async fn drain_to(cluster: &Cluster, next: usize) -> Result<(), Failure> {
     let shards = SHARDS as usize;
     let connections = cluster.simulator.truth().connections.len() + shards;
     cluster.empty_all_but(next).await?;
-    let have_moved = |it: &Truth| it.connections.len() >= connections && established(it) == shards;
+    let have_moved =
+        |truth: &Truth| truth.connections.len() >= connections && established(truth) == shards;
     until(&cluster.simulator, "all shards moved", have_moved).await.map(drop)
 }

@@ -94,7 +94,7 @@ impl Cluster {
         }
         nodes.wrapper = mortal::wrapper();
         nodes.settings = vec![format!("--total-shards={shards}"), "--log-format=json".to_owned()];
-        nodes.settings.extend(flags.iter().map(|it| (*it).to_owned()));
+        nodes.settings.extend(flags.iter().map(|flag| (*flag).to_owned()));
         nodes.set("DISCORD_TOKEN", "a.benchmark.token");
         (0..count).for_each(|nth| nodes.run(nth));
         let cluster = Self { simulator: Arc::clone(&nodes.discord), nodes, shards };
@@ -105,9 +105,10 @@ impl Cluster {
     /// Waits until every shard has got READY or RESUMED. Returns when the last one did, in the simulator's milliseconds.
     pub(crate) async fn connected(&self) -> Result<u64, Failure> {
         let truth =
-            until(&self.simulator, "all shards ready", |it| established(it) == self.shards).await?;
-        let open = truth.connections.iter().filter(|it| it.end.is_none());
-        Ok(open.filter_map(|it| it.established_ms).max().unwrap_or_default())
+            until(&self.simulator, "all shards ready", |truth| established(truth) == self.shards)
+                .await?;
+        let open = truth.connections.iter().filter(|connection| connection.end.is_none());
+        Ok(open.filter_map(|connection| connection.established_ms).max().unwrap_or_default())
     }
 
     /// Kills a node with `kill -9`. Returns the time, in milliseconds since 1970.
@@ -120,7 +121,8 @@ impl Cluster {
     /// Kills the only node, and starts it again. Returns the milliseconds from that start until all shards had resumed.
     pub(crate) async fn restart(&mut self) -> Result<f64, Failure> {
         self.nodes.kill(0);
-        let ended = until(&self.simulator, "no connection", |it| established(it) == 0).await?;
+        let ended =
+            until(&self.simulator, "no connection", |truth| established(truth) == 0).await?;
         self.nodes.run(0);
         Ok((self.connected().await? - ended.at_ms) as f64)
     }
@@ -189,7 +191,8 @@ impl Cluster {
         let mut packets = 0.0;
         for node in self.nodes.running() {
             let metrics = self.nodes.get(node, "metrics").await.ok_or("no metrics")?;
-            for line in metrics.lines().filter(|it| it.starts_with("apolo_transport_sent_packets"))
+            for line in
+                metrics.lines().filter(|line| line.starts_with("apolo_transport_sent_packets"))
             {
                 packets += line.rsplit(' ').next().unwrap_or_default().parse::<f64>()?;
             }
@@ -304,6 +307,6 @@ pub(crate) async fn until(
 
 /// The number of shards with an open connection that has got READY or RESUMED.
 pub(crate) fn established(truth: &Truth) -> usize {
-    let open = truth.connections.iter().filter(|it| it.end.is_none());
-    open.filter(|it| it.established_ms.is_some()).count()
+    let open = truth.connections.iter().filter(|connection| connection.end.is_none());
+    open.filter(|connection| connection.established_ms.is_some()).count()
 }

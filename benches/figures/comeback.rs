@@ -121,8 +121,8 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         let goal = row.goal_seconds.map(Goal::AtMost);
         for (what, goal, starts) in [("", goal, through_apolo), (", a start alone", None, alone)] {
             let name = format!("{}{what}", row.name);
-            let took = starts.iter().map(|it| it.took.as_secs_f64()).collect();
-            let used = starts.iter().map(|it| it.used.as_secs_f64()).collect();
+            let took = starts.iter().map(|start| start.took.as_secs_f64()).collect();
+            let used = starts.iter().map(|start| start.used.as_secs_f64()).collect();
             report.add(format!("{name}: until all guilds are served"), "s", goal, took);
             report.add(format!("{name}: the bot's processor time"), "s", None, used);
         }
@@ -139,7 +139,7 @@ pub(crate) fn with_aged_guilds(report: &mut Report, rounds: u32) -> Result<(), F
         let mut pairs = Vec::new();
         for _ in 0..rounds {
             let starts = [row.come_back(&mut new).await?, row.come_back(&mut aged).await?];
-            pairs.push(starts.map(|it| it.took.as_secs_f64()).into());
+            pairs.push(starts.map(|start| start.took.as_secs_f64()).into());
         }
         add_aged(report, row.name, 1.15, &pairs);
         Ok(())
@@ -168,7 +168,7 @@ impl Row {
     /// Kills the bot or its node.
     async fn come_back(self, Hosted { cluster, notes }: &mut Hosted) -> Result<Start, Failure> {
         let first = self.served(&cluster.simulator, notes.path()).await;
-        let first = first.map_err(|it| format!("{it}\n{}", cluster.nodes.last_lines()))?;
+        let first = first.map_err(|error| format!("{error}\n{}", cluster.nodes.last_lines()))?;
         if self.loses_machine {
             cluster.until_zero("apolo_guild_copies_alone").await?;
         }
@@ -182,7 +182,7 @@ impl Row {
             kill_process(Pid::from_raw(first.process).ok_or("no process")?, Signal::KILL)?;
         }
         let second = self.served(&cluster.simulator, notes.path()).await;
-        let second = second.map_err(|it| format!("{it}\n{}", cluster.nodes.last_lines()))?;
+        let second = second.map_err(|error| format!("{error}\n{}", cluster.nodes.last_lines()))?;
 
         let identifies = cluster.simulator.truth().identifies_accepted;
         if identifies > u64::from(self.shards) {
@@ -203,7 +203,7 @@ impl Row {
             .spawn()?;
         let start = self.served(&simulator, notes.path()).await;
         let said = fs::read_to_string(log.path())?;
-        start.map_err(|it| format!("{it}\n{said}").into())
+        start.map_err(|error| format!("{error}\n{said}").into())
     }
 
     async fn simulator(self) -> Result<Simulator, Failure> {
@@ -230,7 +230,7 @@ impl Row {
             return Err(format!("there is no tests/libraries/{needs}: see tests/install").into());
         }
         let paths = [program, place.join(file), notes.to_owned()];
-        let words = paths.iter().map(|it| it.display().to_string());
+        let words = paths.iter().map(|path| path.display().to_string());
         Ok(words.chain([self.shards.to_string()]).collect())
     }
 
@@ -239,12 +239,13 @@ impl Row {
         let (began, total) = (Instant::now(), ShardTotal::new(self.shards)?);
         loop {
             let text = fs::read_to_string(notes)?;
-            let noted: Vec<Vec<&str>> = text.lines().map(|it| it.split(' ').collect()).collect();
-            let is_served = |shard: u32| noted.iter().any(|it| it[2] == shard.to_string());
-            let waiting: Vec<_> = total.shards().filter(|it| !is_served(it.0)).collect();
+            let noted: Vec<Vec<&str>> =
+                text.lines().map(|line| line.split(' ').collect()).collect();
+            let is_served = |shard: u32| noted.iter().any(|note| note[2] == shard.to_string());
+            let waiting: Vec<_> = total.shards().filter(|shard| !is_served(shard.0)).collect();
             if waiting.is_empty() {
                 let took = began.elapsed();
-                let processes: BTreeSet<&str> = noted.iter().map(|it| it[1]).collect();
+                let processes: BTreeSet<&str> = noted.iter().map(|note| note[1]).collect();
                 let used =
                     processes.into_iter().map(processor_time).sum::<Result<Duration, Failure>>()?;
                 let (node, process) = (noted[0][0].to_owned(), noted[0][1].parse()?);
@@ -258,7 +259,8 @@ impl Row {
             for shard in waiting {
                 // A shard has no guilds before its first IDENTIFY.
                 let mut guilds = simulator.guild_ids(shard, total).into_iter();
-                let _ = guilds.any(|it| simulator.happen(it, EventKind::MessageCreate).is_ok());
+                let _ =
+                    guilds.any(|guild| simulator.happen(guild, EventKind::MessageCreate).is_ok());
             }
             sleep(WRITE_EVERY).await;
         }
@@ -267,6 +269,7 @@ impl Row {
 
 pub(crate) fn find_node() -> Result<PathBuf, Failure> {
     let folders = env::var_os("PATH").unwrap_or_default();
-    let found = env::split_paths(&folders).map(|it| it.join("node")).find(|it| it.is_file());
+    let found =
+        env::split_paths(&folders).map(|folder| folder.join("node")).find(|path| path.is_file());
     found.ok_or_else(|| "Node.js is not installed".into())
 }

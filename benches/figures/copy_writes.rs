@@ -44,7 +44,8 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
         let per_event = (passed_to_kernel()? - before) / f64::from(EVENTS);
         report.add("written for an event", "bytes", None, vec![per_event]);
         let files = fs::read_dir(folder.path().join("guilds"))?;
-        let bytes: u64 = files.flatten().flat_map(|it| it.metadata()).map(|it| it.len()).sum();
+        let bytes: u64 =
+            files.flatten().flat_map(|file| file.metadata()).map(|metadata| metadata.len()).sum();
         report.add("size of the files", "MB", None, vec![bytes as f64 / 1e6]);
         report.add("reading all guilds, afterwards", "s", None, vec![read(&shards).await?]);
         Ok(())

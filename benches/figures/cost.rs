@@ -106,18 +106,23 @@ async fn compare(
     for (Contender { build, cluster, .. }, usages) in contenders.iter().zip(&usages) {
         let name = |what| format!("{load}{build}, {what}");
         let each = |figure: fn(&Usage) -> f64| usages.iter().map(figure).collect::<Vec<_>>();
-        report.add(name("all nodes"), "% of a core", None, each(|it| it.node_seconds * 100.0));
+        report.add(
+            name("all nodes"),
+            "% of a core",
+            None,
+            each(|usage| usage.node_seconds * 100.0),
+        );
         if rate > 0 {
             report.add(
                 name("processor, to the bot's"),
                 "ratio",
                 None,
-                each(|it| it.node_seconds / it.bot_seconds),
+                each(|usage| usage.node_seconds / usage.bot_seconds),
             );
         }
-        report.add(name("between the nodes"), "packets/s", None, each(|it| it.packets));
+        report.add(name("between the nodes"), "packets/s", None, each(|usage| usage.packets));
         // Over all rounds, because a median would leave out the rare rewrites of whole files.
-        let written = each(|it| it.written_bytes).iter().sum::<f64>()
+        let written = each(|usage| usage.written_bytes).iter().sum::<f64>()
             / (usages.len() * cluster.nodes.count()) as f64;
         report.add(name("written by a node"), "GB/day", None, vec![written * 86_400.0 / 1e9]);
         let resident = cluster.nodes.running().map(|node| Ok(cluster.resident(node)? / 1e6));
@@ -177,10 +182,10 @@ impl Contender {
                 (figure(&after) - figure(&before)) / ROUND.as_secs_f64()
             };
             Ok(Usage {
-                node_seconds: per_second(|it| it.node_seconds),
-                bot_seconds: per_second(|it| it.bot_seconds),
-                written_bytes: per_second(|it| it.written_bytes),
-                packets: per_second(|it| it.packets),
+                node_seconds: per_second(|usage| usage.node_seconds),
+                bot_seconds: per_second(|usage| usage.bot_seconds),
+                written_bytes: per_second(|usage| usage.written_bytes),
+                packets: per_second(|usage| usage.packets),
             })
         };
         simulator.set_event_rate(rate.saturating_sub(10).into());

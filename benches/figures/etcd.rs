@@ -66,7 +66,7 @@ impl Etcd {
                 process: None,
             })
             .collect();
-        let named = members.iter().map(|it| format!("{}=http://{}", it.name, it.peer));
+        let named = members.iter().map(|member| format!("{}=http://{}", member.name, member.peer));
         let cluster = named.collect::<Vec<_>>().join(",");
         let client = reqwest::Client::builder().timeout(PUT_WITHIN).build()?;
         let (directory, words) = (TempDir::new()?, words.to_vec());
@@ -151,7 +151,7 @@ impl Etcd {
         let killed = Instant::now();
         dead.start_kill()?;
         dead.wait().await?;
-        let alive: Vec<_> = self.members.iter().filter(|it| it.process.is_some()).collect();
+        let alive: Vec<_> = self.members.iter().filter(|member| member.process.is_some()).collect();
         let mut attempts = JoinSet::new();
         while killed.elapsed() < FIRST_WITHIN {
             for member in &alive {

@@ -122,20 +122,20 @@ fn add_figures(
         );
     };
     let least = if shards == 1 { 10_000.0 } else { 30_000.0 };
-    add("events", "1/s", Some(Goal::AtLeast(least)), &|it, _| it.per_second);
-    add("simulator and client, for an event", "µs", None, &|it, _| it.used.1);
-    add("IDENTIFY to the last guild", "ms", Some(Goal::AtMost(3_000.0)), &|it, _| it.loaded_ms);
+    add("events", "1/s", Some(Goal::AtLeast(least)), &|turn, _| turn.per_second);
+    add("simulator and client, for an event", "µs", None, &|turn, _| turn.used.1);
+    add("IDENTIFY to the last guild", "ms", Some(Goal::AtMost(3_000.0)), &|turn, _| turn.loaded_ms);
     if !is_direct {
         let ratio = |own: &Turn, direct: &Turn| own.per_second / direct.per_second;
         add("events, to direct", "ratio", Some(Goal::AtLeast(rate_min)), &ratio);
-        add("nodes, for an event", "µs", None, &|it, _| it.used.0);
+        add("nodes, for an event", "µs", None, &|turn, _| turn.used.0);
         let goal = Some(Goal::AtMost(time_max));
-        add("nodes, to simulator and client", "ratio", goal, &|it, _| it.used.0 / it.used.1);
+        add("nodes, to simulator and client", "ratio", goal, &|turn, _| turn.used.0 / turn.used.1);
     }
     for (at, pace) in PACES.into_iter().enumerate().filter(|_| shards == 1) {
         for (part, called) in [(0.5, "p50"), (0.99, "p99")] {
             let of = |turn: &Turn| quantile(&turn.latencies[at], part);
-            add(&format!("latency at {pace}/s, {called}"), "ms", None, &|it, _| of(it));
+            add(&format!("latency at {pace}/s, {called}"), "ms", None, &|turn, _| of(turn));
             if !is_direct {
                 let what = format!("added latency at {pace}/s, {called}");
                 add(&what, "ms", Some(Goal::AtMost(1.0)), &|own, direct| of(own) - of(direct));
@@ -170,7 +170,8 @@ async fn take_turn(
     let clients = try_join_all((0..shards).map(start)).await?;
     let loaded_ms = began.elapsed().as_secs_f64() * 1e3;
     let total = ShardTotal::new(shards)?;
-    let mut guilds: Vec<_> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
+    let mut guilds: Vec<_> =
+        total.shards().flat_map(|shard| discord.guild_ids(shard, total)).collect();
     // Mixes the shards.
     guilds.sort_unstable();
     let mut chat = Chat { discord, guilds: &guilds, arrivals: &arrivals, sent: Vec::new() };

@@ -55,8 +55,9 @@ impl Client {
             }
             Ok(connection.close().await?)
         });
-        let has_all =
-            timeout(PATIENCE, missing.wait_for(|it| *it == Some(0))).await.map(|it| it.is_ok());
+        let has_all = timeout(PATIENCE, missing.wait_for(|count| *count == Some(0)))
+            .await
+            .map(|result| result.is_ok());
         match has_all {
             Err(_) => Err(match *missing.borrow() {
                 Some(count) => {
@@ -98,7 +99,7 @@ async fn read(
             Some("READY") => _ = awaited.send(payload["d"]["guilds"].as_array().map(Vec::len)),
             Some("GUILD_CREATE" | "GUILD_DELETE") => {
                 awaited.send_if_modified(|left| {
-                    *left = left.map(|it| it.saturating_sub(1));
+                    *left = left.map(|count| count.saturating_sub(1));
                     *left == Some(0)
                 });
             }

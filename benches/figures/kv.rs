@@ -84,14 +84,15 @@ impl Contenders {
         let mut order = vec![Contender::Apolo];
         order.extend(self.etcd.is_some().then_some(Contender::Etcd));
         order.extend(self.redis.is_some().then_some(Contender::Redis));
-        let mut turns: Vec<_> = order.iter().map(|it| (*it, Turns::default())).collect();
+        let mut turns: Vec<_> =
+            order.iter().map(|contender| (*contender, Turns::default())).collect();
         for contender in &order {
             self.put(*contender, (writers, bytes), WARM_UP).await?;
         }
         for _ in 0..rounds {
             for contender in &order {
                 let micros = self.put(*contender, (writers, bytes), TURN).await?;
-                let own = turns.iter_mut().find(|(it, _)| it == contender);
+                let own = turns.iter_mut().find(|(other, _)| other == contender);
                 own.ok_or("nobody of that name")?.1.add(&micros);
             }
             order.rotate_left(1);

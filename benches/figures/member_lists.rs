@@ -88,7 +88,7 @@ async fn move_lists(owner: &Guilds, position: Sequence) -> Result<f64, Failure> 
     let (standby, began) = (copy.reader(), Instant::now());
     let wanted = standby.wanted_lists().await.ok_or("the disk is nearly full")?;
     let mut lent = owner.lend_lists(shard, wanted).await.ok_or("the owner has no lists")?;
-    while let Some(records) = Some(lent.read()).filter(|it| !it.is_empty()) {
+    while let Some(records) = Some(lent.read()).filter(|records| !records.is_empty()) {
         standby.add_lists(lent.up_to, records).await.then_some(()).ok_or("they are refused")?;
     }
     Ok(began.elapsed().as_secs_f64())
@@ -96,14 +96,15 @@ async fn move_lists(owner: &Guilds, position: Sequence) -> Result<f64, Failure> 
 
 fn megabytes_of_lists(folder: &Path) -> Result<f64, Failure> {
     let files = fs::read_dir(Guilds::folder_in(folder))?.flatten();
-    let lists = files.filter(|it| it.file_name().to_string_lossy().ends_with("-members"));
-    Ok(lists.flat_map(|it| it.metadata()).map(|it| it.len()).sum::<u64>() as f64 / 1e6)
+    let lists = files.filter(|file| file.file_name().to_string_lossy().ends_with("-members"));
+    Ok(lists.flat_map(|file| file.metadata()).map(|metadata| metadata.len()).sum::<u64>() as f64
+        / 1e6)
 }
 
 /// The processor time of the thread that writes the copies.
 fn writer_seconds() -> Result<f64, Failure> {
-    let is_writer = |it: &fs::DirEntry| {
-        fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name.trim() == "guilds")
+    let is_writer = |thread: &fs::DirEntry| {
+        fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.trim() == "guilds")
     };
     let thread = fs::read_dir("/proc/self/task")?.flatten().find(is_writer).ok_or("no writer")?;
     Ok(processor_time(&format!("self/task/{}", thread.file_name().display()))?.as_secs_f64())

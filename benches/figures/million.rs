@@ -68,7 +68,7 @@ async fn run(report: &mut Report, guilds: u32, bot_threads: &Handle) -> Result<(
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
     let bot = start_bot(report, &cluster, bot_shards, bot_threads).await;
-    let bot = bot.map_err(|it| format!("{it}\n{}", cluster.nodes.last_lines()))?;
+    let bot = bot.map_err(|error| format!("{error}\n{}", cluster.nodes.last_lines()))?;
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
     for node in cluster.nodes.running() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;

@@ -50,10 +50,10 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
             report.add(name, unit, most.map(Goal::AtMost), usages.iter().map(of).collect());
         };
         let is_idle = per_second == 0;
-        add("processor", "% of a core", is_idle.then_some(0.3), |it| it.core_percent);
-        add("written", "GB/day", Some(2.0), |it| it.daily_gb);
-        add("resident", "MB", is_idle.then_some(40.0), |it| it.resident_mb);
-        add("resident without files", "MB", None, |it| it.anonymous_mb);
+        add("processor", "% of a core", is_idle.then_some(0.3), |usage| usage.core_percent);
+        add("written", "GB/day", Some(2.0), |usage| usage.daily_gb);
+        add("resident", "MB", is_idle.then_some(40.0), |usage| usage.resident_mb);
+        add("resident without files", "MB", None, |usage| usage.anonymous_mb);
     }
     Ok(())
 }

@@ -94,7 +94,9 @@ impl Report {
         for figure in &self.figures {
             let numbers = [figure.p50, figure.p95, figure.p99, figure.min, figure.max].map(number);
             let goal = figure.goal.map(Goal::words).unwrap_or_default();
-            let verdict = figure.reached.map_or("", |it| if it { "reached" } else { "SHORT" });
+            let verdict = figure
+                .reached
+                .map_or("", |is_reached| if is_reached { "reached" } else { "SHORT" });
             let mut row = vec![Cell::new(&figure.name), Cell::new(figure.unit)];
             let right = [goal, figure.n.to_string()].into_iter().chain(numbers);
             row.extend(right.map(|text| Cell::new(text).set_alignment(CellAlignment::Right)));

@@ -104,7 +104,7 @@ fn add_figures(report: &mut Report, name: &str, own: &[Turn], direct: Option<&Ve
         report.add(format!("REST, {name}: {what}, {word}"), "ms", goal, samples.collect());
     }
     let (goal, rates) =
-        (direct.map(|_| Goal::AtLeast(10_000.0)), own.iter().map(|it| it.per_second));
+        (direct.map(|_| Goal::AtLeast(10_000.0)), own.iter().map(|turn| turn.per_second));
     report.add(format!("REST, {name}: requests"), "1/s", goal, rates.collect());
     if direct.is_some() {
         let used = own.iter().map(|turn| turn.used_us).collect();

@@ -139,7 +139,7 @@ impl Phases {
         let sent: BTreeMap<u32, f64> = truth
             .resumes
             .iter()
-            .filter_map(|it| Some((it.shard?, began + it.at_ms as f64)))
+            .filter_map(|resume| Some((resume.shard?, began + resume.at_ms as f64)))
             .filter(|(_, at)| *at >= killed)
             .rev()
             .collect();

@@ -258,7 +258,7 @@ impl World {
     /// Reports the size of these entries. The log itself adds some tens of bytes to each.
     fn tell_log(&self, report: &mut Report) {
         let entries = self.progress();
-        let bytes_of: Vec<_> = entries.iter().map(|it| encode_command(it).len()).collect();
+        let bytes_of: Vec<_> = entries.iter().map(|entry| encode_command(entry).len()).collect();
         let bytes: Vec<f64> = bytes_of.iter().map(|bytes| *bytes as f64).collect();
         let tick: f64 = bytes.iter().sum();
         let sent = tick * TICKS * NODES as f64 / 1e6;

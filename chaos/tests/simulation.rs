@@ -38,8 +38,10 @@ fn a_hundred_seeds_of_the_trial_have_each_habit_with_each_kind_of_trouble() {
     for round in (0..100).flat_map(|seed| Plan::of(seed).rounds) {
         let Some((habit, _)) = round.habit else { continue };
         let troubles =
-            round.steps.iter().filter(|it| !matches!(it.1, Step::Return(_) | Step::Mend(_)));
-        pairs.extend(troubles.map(|it| (kind(format!("{habit:?}")), kind(format!("{:?}", it.1)))));
+            round.steps.iter().filter(|step| !matches!(step.1, Step::Return(_) | Step::Mend(_)));
+        pairs.extend(
+            troubles.map(|step| (kind(format!("{habit:?}")), kind(format!("{:?}", step.1)))),
+        );
     }
 
     assert_eq!(pairs.len(), 4 * 7, "{pairs:?}");

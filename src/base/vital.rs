@@ -76,8 +76,8 @@ impl VitalTasks {
     /// Waits until a task has panicked, and returns its name.
     pub async fn panic(self) -> &'static str {
         let mut all = PANICKED.subscribe();
-        let found = all.wait_for(|it| self.find(it).is_some()).await.ok();
-        match found.and_then(|it| self.find(&it)) {
+        let found = all.wait_for(|panics| self.find(panics).is_some()).await.ok();
+        match found.and_then(|panics| self.find(&panics)) {
             Some(name) => name,
             None => pending().await,
         }
@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn a_panic_reaches_only_the_node_on_its_runtime() {
         let runtimes = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
-        let [own, other] = runtimes.each_ref().map(|it| VitalTasks::on([it.handle().id(); 2]));
+        let [own, other] =
+            runtimes.each_ref().map(|runtime| VitalTasks::on([runtime.handle().id(); 2]));
 
         runtimes[0].spawn(vital("the task", async { panic!("on purpose") }));
 

@@ -44,7 +44,7 @@ pub(super) struct ConnectionLine {
 
 /// Serves a gateway connection. The stream still contains the upgrade request, whose query is `query`.
 pub(super) async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, url: Url, query: String) {
-    let address = stream.peer_addr().ok().map(|it| it.ip());
+    let address = stream.peer_addr().ok().map(|address| address.ip());
     let (wire, valve) = ThrottledStream::new(stream);
     let (sender, orders) = mpsc::channel(ORDERS_MAX);
     let kill = CancellationToken::new();
@@ -251,7 +251,9 @@ impl ConnectionLine {
     }
 
     fn take_heartbeat(&self, state: &mut ShardState, session: &str, sequence: u64) {
-        let Some(own) = state.session(session).filter(|it| it.connection() == Some(self.id)) else {
+        let Some(own) =
+            state.session(session).filter(|session| session.connection() == Some(self.id))
+        else {
             return;
         };
         if own.is_old(sequence) && super::core::lock(&self.core.strictness).ends_old_heartbeats {

@@ -54,7 +54,7 @@ impl Edge {
     pub(super) fn is_own_host(&self, host: &str) -> bool {
         let url = url::Url::parse(&format!("http://{host}"));
         host == self.authority
-            || url.is_ok_and(|it| matches!(it.domain(), None | Some("localhost")))
+            || url.is_ok_and(|url| matches!(url.domain(), None | Some("localhost")))
     }
 
     pub(super) fn certificate(&self) -> Option<&str> {

@@ -103,7 +103,8 @@ pub(super) fn grow(core: &SimulatorCore, guilds: u32) {
     core.recommended_shards.fetch_max(needed.get(), Ordering::Relaxed);
     for reach in core.reach() {
         let shard = reach.session.as_ref().and_then(|session| core.session_shard(session));
-        if shard.is_some_and(|it| u64::from(it.truth().guilds) > DISCORD_GUILDS_PER_SHARD_MAX) {
+        if shard.is_some_and(|shard| u64::from(shard.truth().guilds) > DISCORD_GUILDS_PER_SHARD_MAX)
+        {
             reach.close(core, Some(4011));
         }
     }

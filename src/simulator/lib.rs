@@ -290,7 +290,7 @@ impl Simulator {
     /// Sends no more interactions to the present sessions, even after a RESUME (discord-api-docs #8162).
     pub fn deafen_sessions(&self) {
         for shard in self.core.all_shards() {
-            shard.lock().sessions.iter_mut().for_each(|it| it.session.is_deaf = true);
+            shard.lock().sessions.iter_mut().for_each(|member| member.session.is_deaf = true);
         }
     }
 

@@ -147,7 +147,7 @@ fn begin(
     {
         // No event happens between the guilds and the session's first event.
         let parts: Vec<_> = shard.parts.iter().map(|part| part.lock()).collect();
-        let all = parts.iter().flat_map(|part| part.world.guilds().map(move |it| (part, it)));
+        let all = parts.iter().flat_map(|part| part.world.guilds().map(move |guild| (part, guild)));
         let mut own: Vec<_> = all.filter(|(_, guild)| shard.has(guild.id)).collect();
         own.sort_by_key(|(_, guild)| guild.id);
         let guilds = own.len();
@@ -162,7 +162,8 @@ fn begin(
         session.view = view;
         session.address = line.address;
         let bot = bot_id(core.options.seed);
-        let ready = payload::ready(&session, bot, own.iter().map(|(_, it)| it.id), &resume_url);
+        let ready =
+            payload::ready(&session, bot, own.iter().map(|(_, guild)| guild.id), &resume_url);
         session.push(Body::Text { name: "READY", data: ready.into() });
         let withheld = core.withheld(shard, Instant::now());
         if intents & Intents::GUILDS.bits() != 0 && !withheld.contains("GUILD_CREATE") {

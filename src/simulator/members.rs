@@ -44,7 +44,9 @@ pub(super) fn sounds(line: &ConnectionLine, guilds: &[GuildId]) {
     let Some((shard, session)) = own(line) else { return };
     for guild in guilds {
         // Discord answers only for guilds of the shard.
-        if let Some(sounds) = shard.part_of(*guild).and_then(|it| it.lock().world.sounds(*guild)) {
+        if let Some(sounds) =
+            shard.part_of(*guild).and_then(|part| part.lock().world.sounds(*guild))
+        {
             shard.lock().push_to(&session, "SOUNDBOARD_SOUNDS", &sounds);
         }
     }

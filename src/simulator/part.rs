@@ -65,7 +65,7 @@ impl WorldPart {
 impl PartState {
     /// Sends the events of its guilds to a shard from now on.
     pub(super) fn add_shard(&mut self, shard: &Arc<SimulatedShard>) {
-        self.shards.retain(|it| it.strong_count() > 0);
+        self.shards.retain(|shard| shard.strong_count() > 0);
         self.shards.push(Arc::downgrade(shard));
     }
 
@@ -97,7 +97,8 @@ impl PartState {
     fn happen(&mut self, core: &SimulatorCore, count: u64) -> Vec<u64> {
         let (shards, now) = (self.shards(), UnixMillis::now());
         let intents = shards.iter().fold(0, |all, shard| all | shard.lock().intents());
-        let withheld: Vec<_> = shards.iter().map(|it| core.withheld(it, Instant::now())).collect();
+        let withheld: Vec<_> =
+            shards.iter().map(|shard| core.withheld(shard, Instant::now())).collect();
         for _ in 0..count {
             let before = self.moves();
             let event = self.world.next_event_for(intents, now);

@@ -88,7 +88,8 @@ impl SimulatedShard {
     ) -> Option<Vec<WrittenDispatch>> {
         let mut state = self.lock();
         let distortion = state.distortion;
-        let own = state.session(session).filter(|it| it.connection() == Some(connection))?;
+        let own =
+            state.session(session).filter(|session| session.connection() == Some(connection))?;
         let due = own.due(Instant::now(), Duration::from_millis(distortion.delay_ms.into()));
         let (batch, view) = (own.pull(max.min(due)), own.view);
         drop(state);
@@ -147,7 +148,7 @@ impl SimulatedShard {
             Body::Members { query, index, presences } => {
                 let part = self.part_of(query.guild);
                 let event =
-                    part.and_then(|it| it.lock().world.chunk_with(&query, index, presences));
+                    part.and_then(|part| part.lock().world.chunk_with(&query, index, presences));
                 let data =
                     event.map_or_else(|| payload::no_members(query.guild), |event| event.data);
                 ("GUILD_MEMBERS_CHUNK", data.into())

@@ -46,7 +46,9 @@ impl SimulatorCore {
         };
         let mut full = Vec::new();
         for session in state.sessions.iter_mut().map(|member| &mut member.session) {
-            let Some(reach) = session.connection().and_then(|it| self.reach_one(it)) else {
+            let Some(reach) =
+                session.connection().and_then(|connection| self.reach_one(connection))
+            else {
                 continue;
             };
             if session.is_full() {

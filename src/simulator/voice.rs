@@ -31,13 +31,14 @@ struct JoinedChannel {
 impl PartState {
     /// The voice channels that the bot is in. It first leaves those whose session has ended.
     pub(super) fn voice_channels(&mut self, core: &SimulatorCore) -> BTreeMap<GuildId, u64> {
-        let is_over =
-            |_: &GuildId, it: &mut JoinedChannel| core.session_shard(&it.session).is_none();
+        let is_over = |_: &GuildId, channel: &mut JoinedChannel| {
+            core.session_shard(&channel.session).is_none()
+        };
         for (guild, mut ended) in self.voice.0.extract_if(.., is_over).collect::<Vec<_>>() {
             ended.state["channel_id"] = Value::Null;
             self.announce(guild, EventKind::VoiceStateUpdate, &ended.state.to_string().into());
         }
-        self.voice.0.iter().map(|(guild, it)| (*guild, it.channel)).collect()
+        self.voice.0.iter().map(|(guild, channel)| (*guild, channel.channel)).collect()
     }
 
     /// The data of a GUILD_CREATE with the bot's voice state. `None` unless the bot is in a call there.

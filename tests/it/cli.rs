@@ -36,20 +36,22 @@ fn help_lists_every_command_once_with_the_everyday_ones_first() {
     let help = stdout(&apolo(&["--help"], &[]));
 
     assert!(help.contains("Run the bot:\n  dev "), "{help}");
-    for command in apolo::cli::definition().get_subcommands().filter(|it| !it.is_hide_set()) {
+    for command in
+        apolo::cli::definition().get_subcommands().filter(|command| !command.is_hide_set())
+    {
         assert_eq!(help.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{help}");
     }
 }
 
 #[test]
 fn short_help_has_a_dozen_flags_and_long_help_has_every_setting_in_a_group() {
-    let flags = |help: &str| help.lines().filter(|it| it.starts_with("      --")).count();
+    let flags = |help: &str| help.lines().filter(|line| line.starts_with("      --")).count();
     for name in ["run", "join", "dev", "doctor"] {
-        let [short, long] = ["-h", "--help"].map(|it| stdout(&apolo(&[name, it], &[])));
+        let [short, long] = ["-h", "--help"].map(|flag| stdout(&apolo(&[name, flag], &[])));
 
         assert!((8..=12).contains(&flags(&short)) && short.contains("'--help'"), "{short}");
         let (_, grouped) = long.split_once("\nThe node:\n").expect("the first group");
-        for setting in apolo::config::SETTINGS.iter().filter(|it| it.key != "endpoint") {
+        for setting in apolo::config::SETTINGS.iter().filter(|setting| setting.key != "endpoint") {
             let is_it =
                 |line: &str| line.split_whitespace().next() == Some(&format!("--{}", setting.key));
             assert!(grouped.lines().any(is_it), "{name}: {} is in no group", setting.key);
@@ -70,7 +72,7 @@ fn usage_errors_end_with_64() {
 
 #[test]
 fn the_short_help_of_run_fits_a_screen() {
-    let [short, long] = ["-h", "--help"].map(|it| stdout(&apolo(&["run", it], &[])));
+    let [short, long] = ["-h", "--help"].map(|flag| stdout(&apolo(&["run", flag], &[])));
 
     assert!(short.lines().count() <= 40 && !short.contains("--new-sessions"), "{short}");
     assert!(long.contains("apolo reshard"), "{long}");

@@ -22,7 +22,7 @@ fn in_code(directory: &Path, found: &mut BTreeMap<String, String>) {
                 let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
                 let is_of_url = ["parameter(&request, ", "parameter(request, "]
                     .iter()
-                    .any(|it| before.ends_with(it));
+                    .any(|call| before.ends_with(call));
                 let is_crate = path.ends_with("base/log.rs");
                 if is_name && !is_of_url && !is_crate && !name.starts_with("apolo_test_") {
                     found.insert(name, kind.expect("there are three").to_owned());

@@ -161,7 +161,7 @@ fn every_module_lies_in_one_of_the_crates() {
 fn no_import_goes_through_the_re_exports_of_the_root() {
     let complaints = each_line(|source, line| {
         let (first, _) =
-            paths(line, "crate::").find(|it| source.crate_name == "app" && it.0 != "app")?;
+            paths(line, "crate::").find(|path| source.crate_name == "app" && path.0 != "app")?;
         Some(format!("`crate::{first}` is a re-export; write the path with its crate"))
     });
 
@@ -180,7 +180,7 @@ fn imports_point_downward() {
             !allowed
                 .split_whitespace()
                 .chain([&source.module, "crypto", "hooks", "log", "page_style"])
-                .any(|it| it == *import)
+                .any(|module| module == *import)
         })?;
         Some(format!("`{}` must not import `{import}`", source.module))
     });
@@ -251,7 +251,8 @@ fn no_log_line_has_its_private_path_as_its_target() {
 fn the_short_log_and_the_manual_name_real_log_targets() {
     let mut targets = BTreeSet::new();
     for source in sources() {
-        let named = source.text.split("target: \"").skip(1).filter_map(|it| it.split('"').next());
+        let named =
+            source.text.split("target: \"").skip(1).filter_map(|rest| rest.split('"').next());
         targets.extend(named.map(str::to_owned));
         if source.text.contains("apolo_base::log::") || source.text.contains("crate::log::") {
             let path = source.path.with_extension("").to_string_lossy().replace('/', "::");
@@ -280,7 +281,7 @@ fn the_short_log_and_the_manual_name_real_log_targets() {
 fn a_shard_is_a_number_in_every_log_line() {
     let complaints = each_line(|_, line| {
         let text =
-            ["%shard", "shard = %", "?shard,", "shard = ?"].iter().any(|it| line.contains(it));
+            ["%shard", "shard = %", "?shard,", "shard = ?"].iter().any(|text| line.contains(text));
         text.then(|| "write `shard = shard.0`".to_owned())
     });
 
@@ -320,7 +321,7 @@ fn the_scanner_tells_a_tuple_assignment_from_a_declaration() {
 fn every_folder_says_what_it_is_for() {
     let mut complaints = String::new();
     for source in sources() {
-        if ["mod.rs", "lib.rs"].iter().any(|it| source.path.ends_with(it))
+        if ["mod.rs", "lib.rs"].iter().any(|name| source.path.ends_with(name))
             && !source.text.starts_with("//! ")
         {
             let _ = writeln!(complaints, "{}: must start with `//!`", source.path.display());
@@ -442,8 +443,8 @@ fn paths<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = (&'a str, &'
     let starts = line.match_indices(start).filter(|(at, _)| !line[..*at].ends_with(is_word));
     starts.filter_map(move |(at, _)| {
         let mut parts = line[at + start.len()..].split("::");
-        let mut word = || parts.next().and_then(|it| it.split(|c| !is_word(c)).next());
-        Some((word().filter(|it| !it.is_empty())?, word().unwrap_or_default()))
+        let mut word = || parts.next().and_then(|part| part.split(|c| !is_word(c)).next());
+        Some((word().filter(|word| !word.is_empty())?, word().unwrap_or_default()))
     })
 }
 
@@ -480,8 +481,9 @@ fn sources() -> Vec<Source> {
 
 fn source(root: &Path, path: PathBuf) -> Source {
     let text = spell_out_groups(&fs::read_to_string(&path).expect("a source is UTF-8"), "crate::");
-    let text =
-        CRATES.iter().fold(text, |text, it| spell_out_groups(&text, &format!("apolo_{it}::")));
+    let text = CRATES
+        .iter()
+        .fold(text, |text, crate_name| spell_out_groups(&text, &format!("apolo_{crate_name}::")));
     let inside = path.strip_prefix(root).expect("it was found below the root");
     let part = |nth| Some(inside.iter().nth(nth)?.to_str()?.trim_end_matches(".rs").to_owned());
     let crate_name = part(0).expect("it has a name");

@@ -64,7 +64,8 @@ fn kept(ask: KvAsk) -> KvAnswer {
         }
         KvAsk::Top { after, most, .. } => {
             let score = |nth| KvScore { member: format!("m{nth}"), score: 100 - nth as i64 };
-            let behind = |it: &KvScore| after.as_ref().is_none_or(|after| it.score < after.score);
+            let behind =
+                |score: &KvScore| after.as_ref().is_none_or(|after| score.score < after.score);
             KvAnswer::Top(page((1..=KEPT).map(score).filter(behind), most))
         }
         _ => KvAnswer::Row(None),

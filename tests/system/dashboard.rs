@@ -25,7 +25,9 @@ fn run_with(script: &str, variables: &[(&str, &str)]) {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     // Without Chromium, the script skips itself and says so.
-    said.lines().filter_map(|line| line.split_once("# SKIP ")).for_each(|it| skips::skip(it.1));
+    said.lines()
+        .filter_map(|line| line.split_once("# SKIP "))
+        .for_each(|halves| skips::skip(halves.1));
 }
 
 #[test]

@@ -83,8 +83,12 @@ fn whichever_node_is_killed_first_had_shards_which_the_others_resume() {
 
         let line = |found: &str| all().lines().find(|line| line.contains(found)).map(str::to_owned);
         wait_until("it has recovered", || line("every shard was connected again").is_some());
-        assert!(line(" died (").is_some_and(|it| !it.contains("with 0 shards")), "{}", all());
-        assert!(line("connected again").is_some_and(|it| !it.contains(": 0 resumed")), "{}", all());
+        assert!(line(" died (").is_some_and(|line| !line.contains("with 0 shards")), "{}", all());
+        assert!(
+            line("connected again").is_some_and(|line| !line.contains(": 0 resumed")),
+            "{}",
+            all()
+        );
     }
 }
 

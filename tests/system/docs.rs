@@ -16,7 +16,8 @@ use harness::{
 /// The reason why a command of apolo is not run, or `None`. Its arguments are checked in any case.
 fn not_run(words: &[String]) -> Option<&'static str> {
     let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(&&**word));
-    let named = |word: &String| word.len() > 1 && word.bytes().all(|it| it.is_ascii_uppercase());
+    let named =
+        |word: &String| word.len() > 1 && word.bytes().all(|byte| byte.is_ascii_uppercase());
     match &*words[1] {
         "run" | "join" | "dev" | "simulate" => Some("it runs until it is stopped"),
         "leave" | "recover" => Some("it ends the node"),

@@ -57,7 +57,11 @@ impl Launched {
     /// The rest of each line that begins with this word.
     fn reported(&self, word: &str) -> Vec<String> {
         let start = format!("{word} ");
-        self.said().lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+        self.said()
+            .lines()
+            .filter_map(|line| line.strip_prefix(&start))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Waits for the nth report of a process id, counted from 0.
@@ -89,7 +93,8 @@ impl Drop for Launched {
 
 async fn has_ended(pid: Pid) {
     let status = || fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid()));
-    until("the process ends", async || !status().is_ok_and(|it| !it.contains("State:\tZ"))).await;
+    until("the process ends", async || !status().is_ok_and(|status| !status.contains("State:\tZ")))
+        .await;
 }
 
 /// The path of the bot, if its library is installed.
@@ -192,7 +197,7 @@ async fn run_takes_token_and_intents_from_the_bot_and_keeps_it_running_without_a
     let variables = [("DISCORD_API", &*discord.api_url()), ("BOTS_OWN_TOKEN", TOKEN)];
     let words = ["--deploy=start-first", "--", "node", &bot];
     let start = || Launched::node(folder.path(), "run", &words, &variables);
-    let guilds: Vec<_> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
+    let guilds: Vec<_> = total.shards().flat_map(|shard| discord.guild_ids(shard, total)).collect();
     let gets_messages = async |run: &Launched| {
         let send = |guild: &_| happen(&discord, *guild, EventKind::MessageCreate);
         let sent: BTreeSet<_> = guilds.iter().map(send).collect();
@@ -388,7 +393,7 @@ async fn dev_keeps_the_commands_of_a_script_and_names_each_missing_route_once() 
         assert_eq!(dev.status().await, Some(0));
         assert_eq!(dev.reported("found"), [found]);
         let gaps = dev.reported("the simulator lacks GET");
-        let routes: Vec<_> = gaps.iter().filter_map(|it| it.split(';').next()).collect();
+        let routes: Vec<_> = gaps.iter().filter_map(|gap| gap.split(';').next()).collect();
         assert_eq!(routes, ["/guilds/:id/widget", "/webhooks/:id/:token"]);
     }
 }

@@ -72,8 +72,9 @@ async fn a_write_to_a_full_disk_waits_and_nothing_acknowledged_is_lost() {
     }
     assert!(first.store.failure().borrow().is_none());
     drop(first);
-    let refused =
-        answered.try_iter().filter(|(_, it)| it.as_ref().is_err_and(WriteError::is_disk_full));
+    let refused = answered
+        .try_iter()
+        .filter(|(_, result)| result.as_ref().is_err_and(WriteError::is_disk_full));
     assert_eq!(acknowledged.len() + refused.count(), 300);
 
     let second = start(&path);

@@ -34,13 +34,14 @@ struct Terminal {
 async fn every_step_prints_what_the_page_shows() {
     let Some(mut terminal) = Terminal::open() else { return };
     let page = fs::read_to_string(root().join("docs/tutorial.md")).unwrap();
-    let blocks = page.split("```").skip(1).step_by(2).filter_map(|it| it.split_once('\n'));
+    let blocks = page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
     let blocks: Vec<_> = blocks.collect();
     let folder = terminal.place.path().join("bot");
     assert!(blocks.iter().filter(|(kind, _)| *kind == "text").count() > 5);
 
     for (at, &(kind, text)) in blocks.iter().enumerate() {
-        let shown = blocks.get(at + 1).filter(|it| it.0 == "text").map_or("", |it| it.1);
+        let shown =
+            blocks.get(at + 1).filter(|block| block.0 == "text").map_or("", |block| block.1);
         match kind {
             "js" => fs::write(folder.join(text.split_whitespace().nth(1).unwrap()), text).unwrap(),
             "sh" if text == "npm install discord.js\n" => {
@@ -69,7 +70,7 @@ impl Terminal {
     /// `None` if the test is skipped.
     fn open() -> Option<Self> {
         let tried = Command::new("unshare").args(ISOLATED).args(["ip", "link"]).output();
-        if !tried.is_ok_and(|it| it.status.success()) {
+        if !tried.is_ok_and(|output| output.status.success()) {
             skips::skip("the tutorial needs root, unshare and ip");
             return None;
         }
@@ -85,14 +86,14 @@ impl Terminal {
             .args(["sh", "-c", "ip link set lo up && exec bash"])
             .current_dir(folder);
         shell.env_clear().env("PATH", format!("{built}:{}", env::var("PATH").unwrap_or_default()));
-        shell.envs(["HOME", "TMPDIR"].map(|it| (it, place.path())));
+        shell.envs(["HOME", "TMPDIR"].map(|name| (name, place.path())));
         shell.stdin(Stdio::piped()).stdout(screen.try_clone().expect("a file")).stderr(screen);
         Some(Self { shell: NodeProcess::start(&mut shell), place, typed: 0 })
     }
 
     async fn expect(&mut self, commands: &str, shown: &str) {
         let mut printed = self.run(commands).await;
-        if commands.lines().all(|line| LOOKS.iter().any(|it| line.starts_with(it))) {
+        if commands.lines().all(|line| LOOKS.iter().any(|prefix| line.starts_with(prefix))) {
             let looks_again = async || {
                 if !agrees(shown, &printed) {
                     sleep(LOOK_EVERY).await;
@@ -117,11 +118,14 @@ impl Terminal {
         let screen = || fs::read_to_string(self.place.path().join("screen")).expect("text");
         assert!(holds_within(DEADLINE, async || screen().contains(&end)).await, "{}", screen());
         let screen = screen();
-        let lines =
-            screen.lines().skip_while(|it| *it != begin).skip(1).take_while(|it| *it != end);
+        let lines = screen
+            .lines()
+            .skip_while(|line| *line != begin)
+            .skip(1)
+            .take_while(|line| *line != end);
         lines
-            .filter(|it| !it.starts_with("bash: line ") || !it.contains(" Killed "))
-            .flat_map(|it| [it, "\n"])
+            .filter(|line| !line.starts_with("bash: line ") || !line.contains(" Killed "))
+            .flat_map(|line| [line, "\n"])
             .collect()
     }
 }
@@ -129,16 +133,18 @@ impl Terminal {
 /// Whether the page shows this output. `…` stands for any lines if it is alone, and else for any words.
 fn agrees(shown: &str, printed: &str) -> bool {
     let lines = |text: &str| -> Vec<Vec<String>> {
-        let lines = text.lines().filter(|it| !it.trim().is_empty());
-        lines.map(|it| it.split_whitespace().map(steady).collect()).collect()
+        let lines = text.lines().filter(|line| !line.trim().is_empty());
+        lines.map(|line| line.split_whitespace().map(steady).collect()).collect()
     };
     let same_words = |one: &Vec<String>, other: &Vec<String>| {
-        fits(one, other, &|it: &String| it == "…", &|one: &String, other: &String| one == other)
+        fits(one, other, &|word: &String| word == "…", &|one: &String, other: &String| {
+            one == other
+        })
     };
     fits(
         &lines(shown),
         &lines(printed),
-        &|it: &Vec<String>| it.len() == 1 && it[0] == "…",
+        &|line: &Vec<String>| line.len() == 1 && line[0] == "…",
         &same_words,
     )
 }
@@ -153,7 +159,7 @@ fn fits<T>(
     if is_gap(first) {
         return (0..=items.len()).any(|skipped| fits(rest, &items[skipped..], is_gap, same));
     }
-    items.first().is_some_and(|it| same(first, it)) && fits(rest, &items[1..], is_gap, same)
+    items.first().is_some_and(|item| same(first, item)) && fits(rest, &items[1..], is_gap, same)
 }
 
 /// A word without the digits of a time or a process id.
@@ -161,5 +167,5 @@ fn steady(word: &str) -> String {
     let is_time = word.starts_with("20") && word.ends_with('Z');
     let from = if is_time { Some(0) } else { word.find('[') };
     let (kept, rest) = word.split_at(from.unwrap_or(word.len()));
-    format!("{kept}{}", rest.replace(|it: char| it.is_ascii_digit(), ""))
+    format!("{kept}{}", rest.replace(|character: char| character.is_ascii_digit(), ""))
 }

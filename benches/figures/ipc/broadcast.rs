@@ -76,7 +76,10 @@ async fn round(
             }
         }
         let ran = |broadcast| {
-            seen.iter().filter_map(|sight| sight.get(broadcast)).map(|it| it.handlers).sum()
+            seen.iter()
+                .filter_map(|sight| sight.get(broadcast))
+                .map(|sighting| sighting.handlers)
+                .sum()
         };
         let runs: Vec<usize> = began.keys().map(ran).collect();
         if runs.iter().all(|runs| *runs == SHARDS as usize) {
@@ -102,7 +105,7 @@ struct Broadcasts {
 impl Broadcasts {
     fn add(&mut self, sender: usize, began: &BTreeMap<u32, u64>, seen: &[Sight]) {
         let last = |broadcast| {
-            seen.iter().filter_map(|sight| sight.get(broadcast)).map(|it| it.last).max()
+            seen.iter().filter_map(|sight| sight.get(broadcast)).map(|sighting| sighting.last).max()
         };
         let took = began
             .iter()
@@ -113,7 +116,7 @@ impl Broadcasts {
         self.took.extend(took);
         for (_, sight) in seen.iter().enumerate().filter(|(node, _)| *node != sender) {
             let frames = began.keys().filter_map(|broadcast| sight.get(broadcast));
-            self.frames.extend(frames.map(|it| it.frames as f64));
+            self.frames.extend(frames.map(|sighting| sighting.frames as f64));
         }
     }
 

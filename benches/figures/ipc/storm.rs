@@ -52,7 +52,7 @@ pub(super) async fn measure(report: &mut Report, rounds: u32) -> Result<(), Fail
     for ((contender, load), turns) in storms.iter().flatten().zip(&turns[1..]) {
         let name = format!("Raft's round trip beside {}, {} B", contender.name(), load.bytes);
         let ratios =
-            turns.iter().zip(idle).map(|(it, idle)| quantile(it, 0.99) / quantile(idle, 0.99));
+            turns.iter().zip(idle).map(|(turn, idle)| quantile(turn, 0.99) / quantile(idle, 0.99));
         let goal = (*contender == Contender::Apolo).then_some(Goal::AtMost(2.0));
         report.add(format!("{name}, p99 to idle"), "ratio", goal, ratios.collect());
         report.add(name, "ms", None, turns.concat());

@@ -80,7 +80,8 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
             is_served(setup).await?;
         }
         let begin = (0..).map(|nth| Instant::now() + SETUPS_APART * nth);
-        try_join_all(setups.iter_mut().zip(begin).map(|(it, at)| suffer_all(it, at, rounds))).await
+        try_join_all(setups.iter_mut().zip(begin).map(|(setup, at)| suffer_all(setup, at, rounds)))
+            .await
     })?;
     for (nth, trouble) in Trouble::ALL.into_iter().enumerate() {
         for (kind, felt) in SetupKind::ALL.into_iter().zip(&felt) {
@@ -89,11 +90,11 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
                 let name = format!("{}, {}: {what}", trouble.name(), kind.name());
                 report.add(name, unit, None, samples.collect());
             };
-            add("commands answered", "%", |it| it.answered_percent);
-            add("commands answered within 3 s", "%", |it| it.in_time_percent);
-            add("messages lost", "", |it| it.lost_messages as f64);
-            add("handlers that ran twice", "", |it| it.repeated_handlers as f64);
-            add("longest silence", "s", |it| it.silence.as_secs_f64());
+            add("commands answered", "%", |effect| effect.answered_percent);
+            add("commands answered within 3 s", "%", |effect| effect.in_time_percent);
+            add("messages lost", "", |effect| effect.lost_messages as f64);
+            add("handlers that ran twice", "", |effect| effect.repeated_handlers as f64);
+            add("longest silence", "s", |effect| effect.silence.as_secs_f64());
         }
     }
     Ok(())
@@ -125,7 +126,8 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     is_served(setup).await?;
 
     let notes = Notes::read(setup.notes())?;
-    let has_answer = |id| discord.seen(id).iter().flatten().any(|it| it["content"] == "pong");
+    let has_answer =
+        |id| discord.seen(id).iter().flatten().any(|message| message["content"] == "pong");
     let answered = sent.commands.iter().filter(|(id, _)| has_answer(**id));
     let delays: Vec<Duration> = answered.filter_map(|(id, at)| notes.delay(*id, *at)).collect();
     let percent = |count: usize| 100.0 * count as f64 / sent.commands.len() as f64;
@@ -133,7 +135,7 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     let commands = before.commands.keys().chain(sent.commands.keys()).map(u64::to_string);
     Ok(Felt {
         answered_percent: percent(delays.len()),
-        in_time_percent: percent(delays.iter().filter(|it| **it <= ANSWERED_WITHIN).count()),
+        in_time_percent: percent(delays.iter().filter(|delay| **delay <= ANSWERED_WITHIN).count()),
         lost_messages: messages().filter(|id| notes.runs(id) == 0).count(),
         repeated_handlers: messages()
             .cloned()
@@ -147,7 +149,8 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
 /// Lets different users write and send commands in all shards, for so long.
 async fn use_bot(discord: &Simulator, time: Duration) -> Result<Sent, Failure> {
     let total = ShardTotal::new(SHARDS)?;
-    let guilds: Vec<GuildId> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
+    let guilds: Vec<GuildId> =
+        total.shards().flat_map(|shard| discord.guild_ids(shard, total)).collect();
     let (mut sent, mut ticks) = (Sent::default(), interval(USE_EVERY));
     let command = json!({ "id": "77", "type": 1, "name": "ping" });
     // A step that is prime to the number of guilds visits all shards soon.
@@ -173,8 +176,8 @@ async fn is_served(setup: &Setup) -> Result<(), Failure> {
         let sent = use_bot(&discord, USED_BEFORE).await?;
         sleep(HANDLED_WITHIN).await;
         let notes = Notes::read(setup.notes())?;
-        let is_handled =
-            !sent.messages.is_empty() && sent.messages.iter().all(|it| notes.runs(it) > 0);
+        let is_handled = !sent.messages.is_empty()
+            && sent.messages.iter().all(|message| notes.runs(message) > 0);
         if is_handled && setup.is_whole().await {
             return Ok(());
         }

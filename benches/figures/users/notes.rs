@@ -49,6 +49,8 @@ impl Notes {
     pub(super) fn longest_silence(&self, from: UnixMillis, to: UnixMillis) -> Duration {
         let within = self.times.iter().copied().filter(|at| (from.0..to.0).contains(at));
         let times: Vec<u64> = [from.0].into_iter().chain(within).chain([to.0]).collect();
-        Duration::from_millis(times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or_default())
+        Duration::from_millis(
+            times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default(),
+        )
     }
 }

@@ -121,7 +121,7 @@ impl Setup {
         discord.inject(Fault::Withhold { events: ["INTERACTION_CREATE".to_owned()].into() })?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/users.mjs");
         let command = [find_node()?, script, notes.path().to_owned()];
-        let command = command.map(|it| it.display().to_string()).to_vec();
+        let command = command.map(|path| path.display().to_string()).to_vec();
         let runner = if kind == SetupKind::Alone {
             let (discord, log) = (Arc::new(discord), NamedTempFile::new()?);
             let mut supervisor = Supervisor { discord, command, log, bot: None };

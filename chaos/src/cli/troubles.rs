@@ -80,7 +80,7 @@ async fn print_table(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     if arguments.repeat > 1 {
         print_figures(&mut outcomes);
     }
-    match trials.len() - outcomes.iter().filter(|it| it.misses().is_empty()).count() {
+    match trials.len() - outcomes.iter().filter(|outcome| outcome.misses().is_empty()).count() {
         0 => Ok(()),
         missed => Err(format!("{missed} of {} runs missed their goal", trials.len()).into()),
     }
@@ -112,13 +112,18 @@ impl Arguments {
         for &rate in &self.rates {
             for &trouble in rows.iter().filter(is_wanted) {
                 let seconds = self.busy_seconds.filter(|_| trouble == Trouble::Busy);
-                trials.extend((1..=self.repeat).map(|run| Trial {
-                    trouble,
-                    rate,
-                    lasts: trouble.lasts(seconds.or(self.seconds)),
-                    apolo: apolo.clone(),
-                    older: older.clone().filter(|_| trouble == Trouble::Upgrade),
-                    logs: self.logs.as_ref().map(|it| it.join(format!("{trouble}-{rate}-{run}"))),
+                trials.extend((1..=self.repeat).map(|run| {
+                    Trial {
+                        trouble,
+                        rate,
+                        lasts: trouble.lasts(seconds.or(self.seconds)),
+                        apolo: apolo.clone(),
+                        older: older.clone().filter(|_| trouble == Trouble::Upgrade),
+                        logs: self
+                            .logs
+                            .as_ref()
+                            .map(|folder| folder.join(format!("{trouble}-{rate}-{run}"))),
+                    }
                 }));
             }
         }

@@ -77,7 +77,12 @@ impl Account {
             refusals: refusals(truth),
             overlaps: overlaps.len(),
             has_paused_owners: false,
-            first_overlap: truth.connections.iter().filter(|it| is_first(it.id)).cloned().collect(),
+            first_overlap: truth
+                .connections
+                .iter()
+                .filter(|connection| is_first(connection.id))
+                .cloned()
+                .collect(),
             totals,
             broken: broken
                 .map(|(rule, broken)| format!("{rule:?} × {}: {}", broken.count, broken.last))

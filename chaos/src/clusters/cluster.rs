@@ -243,7 +243,7 @@ impl Cluster {
 
     /// The nodes' ports for QUIC, in order.
     pub(super) fn quic_ports(&self) -> Vec<u16> {
-        self.nodes.addresses.iter().map(|it| it.quic.port()).collect()
+        self.nodes.addresses.iter().map(|address| address.quic.port()).collect()
     }
 
     pub(super) fn last_line(&self, nth: usize) -> String {
@@ -270,7 +270,8 @@ impl Cluster {
         let mut leased = 0;
         for nth in self.nodes.running() {
             let view = self.nodes.view(nth).await.filter(|view| view.lease);
-            let owners = view.into_iter().flat_map(|view| view.shards).filter_map(|it| it.node);
+            let owners =
+                view.into_iter().flat_map(|view| view.shards).filter_map(|shard| shard.node);
             leased += owners.filter(|owner| *owner == name(nth)).count();
         }
         leased >= self.shards && self.established() >= self.shards
@@ -347,8 +348,8 @@ pub(super) fn discord_options(options: &ClusterOptions, replayed: Duration) -> s
 
 /// The number of shards with a connection that gets events.
 pub(super) fn established(truth: &Truth) -> usize {
-    let open = truth.connections.iter().filter(|it| it.closed_ms.is_none());
-    open.filter(|it| it.established_ms.is_some_and(|at| at <= truth.at_ms)).count()
+    let open = truth.connections.iter().filter(|connection| connection.closed_ms.is_none());
+    open.filter(|connection| connection.established_ms.is_some_and(|at| at <= truth.at_ms)).count()
 }
 
 /// Whether all these nodes see `living` nodes that are not lost, see the same leader, and have a lease.
@@ -362,7 +363,9 @@ pub(super) fn agree(views: &[StatusView], living: usize) -> bool {
         && leaders.keys().all(Option::is_some)
         && views.iter().all(|view| {
             let present = view.nodes.iter().filter(|node| !node.lost).count();
-            view.lease && present == living && view.nodes.iter().all(|it| it.role != RaftRole::None)
+            view.lease
+                && present == living
+                && view.nodes.iter().all(|node| node.role != RaftRole::None)
         })
 }
 

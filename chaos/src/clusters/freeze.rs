@@ -90,7 +90,9 @@ fn late(records: &[Record], asleep: &Truth) -> u64 {
     let last: BTreeMap<_, _> =
         asleep.sessions.iter().map(|session| (session.shard, session.last)).collect();
     let late = records.iter().filter(|record| match record {
-        Record::Event { shard, sequence, .. } => last.get(shard).is_some_and(|it| sequence <= it),
+        Record::Event { shard, sequence, .. } => {
+            last.get(shard).is_some_and(|newest| sequence <= newest)
+        }
         Record::Session { .. } | Record::Lost { .. } => false,
     });
     late.count() as u64
@@ -104,15 +106,19 @@ fn sent_since(asleep: &Truth, now: &Truth) -> u64 {
         let at = newest.entry(it.session.as_deref()).or_insert(it.established_ms);
         *at = it.established_ms.max(*at);
     }
-    let taken = |it: &&ConnectionTruth| {
-        let newest = newest.get(&it.session.as_deref()).copied().flatten();
-        it.established_ms.is_some() && it.established_ms < newest
+    let taken = |connection: &&ConnectionTruth| {
+        let newest = newest.get(&connection.session.as_deref()).copied().flatten();
+        connection.established_ms.is_some() && connection.established_ms < newest
     };
-    let before: BTreeMap<_, _> =
-        asleep.connections.iter().filter(taken).map(|it| (it.id, it.received_bytes)).collect();
+    let before: BTreeMap<_, _> = asleep
+        .connections
+        .iter()
+        .filter(taken)
+        .map(|connection| (connection.id, connection.received_bytes))
+        .collect();
     let grown = now.connections.iter();
     grown
-        .filter_map(|it| Some(it.received_bytes - before.get(&it.id)?))
+        .filter_map(|connection| Some(connection.received_bytes - before.get(&connection.id)?))
         .filter(|sent| *sent > HEARTBEAT_BYTES_MAX)
         .sum()
 }

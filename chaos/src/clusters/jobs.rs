@@ -107,7 +107,7 @@ pub async fn jobs(
     let lives = test.lives();
     let verdict = check(&lives, &ended);
     let shown = verdict.repeated.iter().take(SHOWN_MAX);
-    let repeats = shown.flat_map(|number| lives.iter().filter_map(|it| it.runs_of(*number)));
+    let repeats = shown.flat_map(|number| lives.iter().filter_map(|life| life.runs_of(*number)));
     let repeats = repeats.collect();
     Ok(JobsReport { verdict, repeats, nodes: options.nodes, faults: counts, took: began.elapsed() })
 }

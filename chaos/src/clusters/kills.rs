@@ -65,7 +65,7 @@ async fn kill(cluster: &mut Cluster, whom: Whom) -> Result<Failover, ClusterErro
     // Lets some events happen between two kills.
     sleep(LOAD).await;
     let victim = choose(&view, whom);
-    let found = victim.and_then(|it| Some((it, cluster.nodes.index_of(&it.name)?)));
+    let found = victim.and_then(|node| Some((node, cluster.nodes.index_of(&node.name)?)));
     let Some((victim, nth)) = found else {
         return Err(cluster.late("somebody to kill", Duration::ZERO, format!("{view:?}")));
     };
@@ -90,9 +90,9 @@ fn choose(view: &StatusView, whom: Whom) -> Option<&NodeRow> {
 
 impl fmt::Display for KillsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let leaders = self.failovers.iter().filter(|it| it.leader).count();
-        let moved: usize = self.failovers.iter().map(|it| it.shards).sum();
-        let spans: Spans = self.failovers.iter().map(|it| it.resumed_in).collect();
+        let leaders = self.failovers.iter().filter(|failover| failover.leader).count();
+        let moved: usize = self.failovers.iter().map(|failover| failover.shards).sum();
+        let spans: Spans = self.failovers.iter().map(|failover| failover.resumed_in).collect();
         writeln!(f, "nodes              {}, {} shards", self.nodes, self.account.shards)?;
         writeln!(f, "kills              {}, {leaders} of the leader", self.failovers.len())?;
         writeln!(f, "shards moved       {moved}")?;

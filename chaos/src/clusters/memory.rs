@@ -176,7 +176,7 @@ pub async fn move_all(options: &ClusterOptions) -> Result<MemoryReport, ClusterE
     for nth in 0..options.nodes {
         cluster.nodes.kill(nth);
     }
-    cluster.nodes.addresses.iter_mut().for_each(|it| it.quic = harness::free_address());
+    cluster.nodes.addresses.iter_mut().for_each(|address| address.quic = harness::free_address());
     let began = Instant::now();
     for nth in 0..options.nodes {
         cluster.run(nth)?;

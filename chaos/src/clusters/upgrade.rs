@@ -59,7 +59,7 @@ impl UpgradeReport {
         let is_right = |back: &LateReturn| match back {
             LateReturn::WentOn => true,
             LateReturn::Ended(said) => {
-                ["decode: ", "newer than what"].iter().any(|it| said.contains(it))
+                ["decode: ", "newer than what"].iter().any(|phrase| said.contains(phrase))
             }
         };
         self.account.holds()

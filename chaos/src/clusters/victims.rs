@@ -25,7 +25,7 @@ impl Cluster {
             // With this intent, the nodes also count members who join and leave.
             .env("DISCORD_INTENTS", "UNPRIVILEGED,GUILD_MEMBERS")
             .env("APOLO_VOTERS", self.nodes.count().min(5).to_string())
-            .envs(format_max.map(|it| ("APOLO_FORMAT_MAX", it.to_string())));
+            .envs(format_max.map(|format| ("APOLO_FORMAT_MAX", format.to_string())));
         self.nodes.spawn(nth, command)?;
         self.lives[nth].push(records);
         Ok(())

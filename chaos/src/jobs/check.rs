@@ -95,8 +95,9 @@ pub fn check(lives: &[JobLife], ended: &BTreeMap<u64, i64>) -> Verdict {
         }
     }
     verdict.added = added.len();
-    verdict.lost = added.into_iter().filter(|it| !ended.contains_key(it)).collect();
-    verdict.ended_twice = ended.iter().filter(|(_, ends)| **ends != 1).map(|(it, _)| *it).collect();
+    verdict.lost = added.into_iter().filter(|job| !ended.contains_key(job)).collect();
+    verdict.ended_twice =
+        ended.iter().filter(|(_, ends)| **ends != 1).map(|(job, _)| *job).collect();
     for (number, mut runs) in runs {
         runs.sort_by_key(|run| run.began_ms);
         for pair in runs.windows(2) {
@@ -124,7 +125,10 @@ pub fn check(lives: &[JobLife], ended: &BTreeMap<u64, i64>) -> Verdict {
 /// What was done to the process of a run before the run's end can have been committed.
 fn disturbance(run: &Run, life: &JobLife) -> Option<Disturbance> {
     let until = run.returned_ms.map_or(u64::MAX, |at| at + ENDING_MS);
-    life.disturbed.iter().copied().find(|it| it.to_ms >= run.began_ms && it.from_ms <= until)
+    life.disturbed
+        .iter()
+        .copied()
+        .find(|disturbance| disturbance.to_ms >= run.began_ms && disturbance.from_ms <= until)
 }
 
 #[cfg(test)]

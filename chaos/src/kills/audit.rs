@@ -85,7 +85,7 @@ pub(crate) fn audit(lives: &[Life], truth: &Truth) -> Audit {
         // never recorded.
         let unnamed = || {
             let mut own =
-                numbers.iter().filter(|it| it.0 == session.shard && !ids.contains_key(it));
+                numbers.iter().filter(|key| key.0 == session.shard && !ids.contains_key(key));
             own.next()
         };
         let Some((shard, number)) = of_session.map(|(place, _)| place).or_else(unnamed) else {
@@ -98,7 +98,10 @@ pub(crate) fn audit(lives: &[Life], truth: &Truth) -> Audit {
         let missing = |sequence: &u64| {
             !skipped.contains(sequence) && !seen.contains(&(*shard, *number, *sequence))
         };
-        let holes = skipped.iter().filter(|it| !seen.contains(&(*shard, *number, **it))).count();
+        let holes = skipped
+            .iter()
+            .filter(|sequence| !seen.contains(&(*shard, *number, **sequence)))
+            .count();
         audit.lost += session.last - (there + holes) as u64;
         if let Some(after) = lost_after.get(&(*shard, *number)) {
             let behind = after + 1..=session.last;

@@ -90,7 +90,9 @@ pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillRepo
         starts_ms.push(began_ms);
         let what = format!("the shards are up in round {round}");
         let is_lost = |truth: &Truth| truth.resumes_refused > 0;
-        cluster.until(&what, UP_WITHIN, |it| is_lost(it) || is_up(it, shards, began_ms)).await?;
+        cluster
+            .until(&what, UP_WITHIN, |truth| is_lost(truth) || is_up(truth, shards, began_ms))
+            .await?;
         if is_lost(&cluster.simulator.truth()) {
             return Err(cluster.late(&what, started.elapsed(), refused_resumes(&cluster)));
         }
@@ -157,16 +159,18 @@ fn last_handled(records: &[Record], wanted: u32) -> Option<u64> {
 /// The most events of one session that the current process has yet to handle.
 fn behind(cluster: &Cluster) -> u64 {
     let (truth, records) = (cluster.simulator.truth(), cluster.last_life(0));
-    let open = truth.sessions.iter().filter(|it| it.end.is_none());
-    let each = open.map(|it| it.last.saturating_sub(last_handled(&records, it.shard).unwrap_or(0)));
+    let open = truth.sessions.iter().filter(|session| session.end.is_none());
+    let each = open.map(|session| {
+        session.last.saturating_sub(last_handled(&records, session.shard).unwrap_or(0))
+    });
     each.max().unwrap_or(0)
 }
 
 /// Shows whether the checkpoint was far behind the handlers, or the restart too slow.
 fn refused_resumes(cluster: &Cluster) -> String {
     let records: Vec<_> = cluster.lives().into_iter().flat_map(|life| life.records).collect();
-    let refused = cluster.simulator.truth().resumes.into_iter().filter_map(|it| {
-        let (why, shard, from) = (it.outcome.err()?, it.shard?, it.from);
+    let refused = cluster.simulator.truth().resumes.into_iter().filter_map(|resume| {
+        let (why, shard, from) = (resume.outcome.err()?, resume.shard?, resume.from);
         let handled = last_handled(&records, shard).unwrap_or(0);
         Some(format!("shard {shard} had handled {handled} and resumed from {from}, but {why}"))
     });

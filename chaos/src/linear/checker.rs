@@ -78,7 +78,7 @@ struct Deepest {
 impl<'a> Search<'a> {
     fn new(mut operations: Vec<&'a Operation>) -> Self {
         operations.sort_by_key(|operation| (operation.called_ns, operation.returned_ns()));
-        let answered = operations.iter().filter(|it| it.is_answered()).count();
+        let answered = operations.iter().filter(|operation| operation.is_answered()).count();
         Self {
             done: Done(vec![0; operations.len().div_ceil(64)].into()),
             key: Key::default(),
@@ -160,7 +160,7 @@ impl<'a> Search<'a> {
 
     fn violation(self) -> Box<Violation> {
         let all = |indices: &[usize]| -> Vec<Operation> {
-            indices.iter().map(|it| self.operations[*it].clone()).collect()
+            indices.iter().map(|index| self.operations[*index].clone()).collect()
         };
         let deepest = self.deepest.expect("a search ends without an order where one led nowhere");
         Box::new(Violation {

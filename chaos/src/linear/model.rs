@@ -182,7 +182,8 @@ impl Key {
 
     /// The state, unless the key is a counter.
     fn of_text(self) -> Option<Self> {
-        let text = self.present.as_ref().is_none_or(|it| matches!(it.held, Held::Text(_)));
+        let text =
+            self.present.as_ref().is_none_or(|present| matches!(present.held, Held::Text(_)));
         text.then_some(self)
     }
 
@@ -218,8 +219,9 @@ impl Key {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told =
-            |revision: Option<u64>| revision.map_or_else(|| "?".to_owned(), |it| it.to_string());
+        let told = |revision: Option<u64>| {
+            revision.map_or_else(|| "?".to_owned(), |revision| revision.to_string())
+        };
         match &self.present {
             None => write!(f, "nothing, at revision {} or above", self.floor),
             Some(Present { held, created, modified }) => {

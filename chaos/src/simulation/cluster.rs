@@ -118,7 +118,7 @@ impl Cluster {
                     }
                 }
                 Effect::SlowSyncs(sync) => {
-                    self.machines.iter().for_each(|it| it.disk.lock().sync = Some(sync));
+                    self.machines.iter().for_each(|machine| machine.disk.lock().sync = Some(sync));
                 }
                 Effect::NoDiscord(machine, outage) => {
                     outages.insert(machine, outage);

@@ -75,7 +75,9 @@ impl Disk {
             if own.is_stalled {
                 return;
             }
-            let Some(at) = own.waiting.iter().position(|it| it.done.is_some()) else { return };
+            let Some(at) = own.waiting.iter().position(|write| write.done.is_some()) else {
+                return;
+            };
             let due = own.waiting[at].done.take_if(|(due, _)| *due <= now());
             let Some((_, done)) = due else { return };
             own.keep(at + 1);
@@ -112,7 +114,7 @@ impl Disk {
     /// When a new write is durable. Writes that come during a long sync share the next one.
     fn durable_at(&self) -> Duration {
         let Some(sync) = self.sync else { return now() + self.delay() };
-        let last = self.waiting.iter().rev().find_map(|it| Some(it.done.as_ref()?.0));
+        let last = self.waiting.iter().rev().find_map(|write| Some(write.done.as_ref()?.0));
         let free_at = last.unwrap_or_default().max(now());
         if free_at >= now() + sync { free_at } else { free_at + sync }
     }

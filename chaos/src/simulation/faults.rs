@@ -118,7 +118,7 @@ impl Fault {
     ];
 
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, it)| *it == self).expect("all are listed").0
+        Self::ALL.iter().find(|(_, fault)| *fault == self).expect("all are listed").0
     }
 
     pub(crate) const fn is_possible(self, plan: &Plan) -> bool {
@@ -221,7 +221,8 @@ impl Faults {
         if self.world.phase() == Phase::Faults
             && plan.format == PlannedFormat::Upgraded
             && now() >= self.upgrade_at
-            && let Some(old) = cluster.machines.iter().position(|it| it.format_max < Format::MAX)
+            && let Some(old) =
+                cluster.machines.iter().position(|machine| machine.format_max < Format::MAX)
         {
             self.upgrade_at = now() + millis(500, 3_000);
             self.begin(Fault::Restart, old, cluster, state);
@@ -251,7 +252,8 @@ impl Faults {
             _ => None,
         });
         let (machine, effects) = broken.filter(|_| may_stay).unzip();
-        self.lasting = effects.into_iter().flatten().map(|it| (it, Duration::MAX)).collect();
+        self.lasting =
+            effects.into_iter().flatten().map(|effect| (effect, Duration::MAX)).collect();
         self.apply(cluster);
         record::tell(&match machine {
             Some(machine) => format!("the faults end, but node{machine} stays broken"),
@@ -350,7 +352,9 @@ impl Faults {
                 self.transfer(machine, cluster);
             }
             Fault::CutConnections => {
-                all.clone().filter(|it| *it != machine).for_each(|it| cluster.cut(machine, it));
+                all.clone()
+                    .filter(|other| *other != machine)
+                    .for_each(|other| cluster.cut(machine, other));
             }
             Fault::Disconnect => self.world.discord.lock().disconnect(machine),
             Fault::LostSession => self.world.discord.lock().end_a_session(machine),
@@ -406,7 +410,9 @@ impl Faults {
 
     pub(crate) fn isolate(&self, machine: usize) -> Vec<Effect> {
         let others = (0..self.world.plan.nodes).filter(|other| *other != machine);
-        others.flat_map(|it| [Effect::Blocked(machine, it), Effect::Blocked(it, machine)]).collect()
+        others
+            .flat_map(|other| [Effect::Blocked(machine, other), Effect::Blocked(other, machine)])
+            .collect()
     }
 
     fn transfer(&self, asked_at: usize, cluster: &Cluster) {
@@ -423,7 +429,7 @@ impl Faults {
             let Some(own) = self.world.node(machine.number) else { continue };
             let node = own.probe.raft.id();
             let wanted = cluster.effects.contains(&Effect::Drained(machine.number));
-            let is_drained = state.nodes().get(&node).map(|it| it.drain == Drain::Wanted);
+            let is_drained = state.nodes().get(&node).map(|node| node.drain == Drain::Wanted);
             if machine.is_leaving {
                 own.probe.leave.notify_one();
             } else if is_drained == Some(!wanted) {
@@ -458,8 +464,10 @@ impl Faults {
             members.changing.is_none() && members.voters.len() == voters && voters >= plan.voters
         });
         let are_known =
-            ids.len() == plan.nodes && ids.iter().all(|it| state.nodes().contains_key(it));
-        !cluster.machines.iter().any(|it| it.is_leaving || it.is_stopping()) && are_known && agree
+            ids.len() == plan.nodes && ids.iter().all(|node| state.nodes().contains_key(node));
+        !cluster.machines.iter().any(|machine| machine.is_leaving || machine.is_stopping())
+            && are_known
+            && agree
     }
 
     /// The leader in half of the cases.

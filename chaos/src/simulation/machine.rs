@@ -184,7 +184,8 @@ impl Machine {
 
     /// Cleans up after a process that has ended by itself.
     pub(crate) fn reap(&mut self) {
-        let Some(process) = self.process.as_mut().filter(|it| it.main.is_finished()) else {
+        let Some(process) = self.process.as_mut().filter(|process| process.main.is_finished())
+        else {
             return;
         };
         let was_stopped = process.stop.is_cancelled();
@@ -219,7 +220,7 @@ impl Machine {
     }
 
     pub(crate) fn change(&self, change: ChangeRequest) {
-        if let Some(api) = self.world.node(self.number).and_then(|it| it.probe.api.upgrade()) {
+        if let Some(api) = self.world.node(self.number).and_then(|node| node.probe.api.upgrade()) {
             self.spawn(async move { drop(api.operations().change(change).await) });
         }
     }
@@ -241,12 +242,13 @@ impl Machine {
         let owns = |guild: &GuildId| {
             let shards = state.shards();
             let shard = shards.get(&shard_of(*guild, shards.len().max(1)));
-            shard.is_some_and(|it| it.is_owned_by(node.probe.raft.id()))
+            shard.is_some_and(|shard| shard.is_owned_by(node.probe.raft.id()))
         };
         let mut hung = self.world.living();
         // A hung process does not notice that its connection ends.
-        hung.retain(|it| {
-            it.is_hung() && it.connected_to.lock().take_if(|at| *at == self.number).is_some()
+        hung.retain(|process| {
+            process.is_hung()
+                && process.connected_to.lock().take_if(|at| *at == self.number).is_some()
         });
         let discord = self.world.discord.lock();
         let guilds = || discord.guilds.keys().copied();
@@ -254,7 +256,9 @@ impl Machine {
             machine: self.number,
             at: now(),
             owned: guilds().filter(owns).collect(),
-            unread: guilds().filter(|guild| hung.iter().any(|it| it.has(*guild))).collect(),
+            unread: guilds()
+                .filter(|guild| hung.iter().any(|process| process.has(*guild)))
+                .collect(),
         });
     }
 
@@ -265,8 +269,12 @@ impl Machine {
         self.world.discord.lock().cut_machine(self.number);
         mem::forget(self.world.nodes.lock().remove(&self.number));
         process.ended.cancel();
-        let bots = self.world.living().into_iter().filter(|it| it.machine() == Some(self.number));
-        bots.for_each(|it| it.kill());
+        let bots = self
+            .world
+            .living()
+            .into_iter()
+            .filter(|process| process.machine() == Some(self.number));
+        bots.for_each(|bot| bot.kill());
         Some(process)
     }
 
@@ -284,8 +292,9 @@ impl Machine {
     fn config(&self) -> Config {
         let (plan, any_port) = (&self.world.plan, SocketAddr::from(([127, 0, 0, 1], 0)));
         let flags = plan.settings().into_iter();
-        let flags =
-            flags.chain(self.world.code.lock()[self.number].release.map(|it| ("bot-release", it)));
+        let flags = flags.chain(
+            self.world.code.lock()[self.number].release.map(|release| ("bot-release", release)),
+        );
         let flags = flags.map(|(name, value)| (name, value.to_owned())).collect();
         let loaded = config::load(&Sources { flags, ..Sources::default() });
         let mut config = loaded.expect("the plan's flags are valid").config;

@@ -130,13 +130,14 @@ fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
 
 /// The broken condition, and the command that repeats it.
 fn describe_failure(seed: u64, choices: Choices, failure: &str) -> String {
-    let rest = arguments_for(choices).into_iter().flat_map(|it| [" ", it]).collect::<String>();
+    let rest =
+        arguments_for(choices).into_iter().flat_map(|argument| [" ", argument]).collect::<String>();
     format!("seed {seed} failed: {failure}\nrepeat it with: chaos/simulation --seed {seed}{rest}")
 }
 
 fn arguments_for(Choices { planted, trouble, scenario }: Choices) -> Vec<&'static str> {
     let named = PLANTED_FAULTS.iter().filter(|(_, fault)| Some(*fault) == planted);
-    let trouble = trouble.map(|it| ["--trouble", it.name()]);
+    let trouble = trouble.map(|trouble| ["--trouble", trouble.name()]);
     let scenario = scenario.map(|(name, _)| ["--scenario", name]);
     named.map(|(name, _)| ["--plant", name]).chain(trouble).chain(scenario).flatten().collect()
 }
@@ -168,6 +169,6 @@ fn scenario(text: &str) -> Result<String, String> {
 fn find_by_name<T: Copy, const N: usize>(all: [(&str, T); N], text: &str) -> Result<T, String> {
     let found = all.iter().find(|(name, _)| *name == text);
     found
-        .map(|(_, it)| *it)
+        .map(|(_, choice)| *choice)
         .ok_or_else(|| format!("the names are {}", all.map(|(name, _)| name).join(", ")))
 }

@@ -242,7 +242,7 @@ impl Plan {
         {
             plan.habits.holds_file = true;
             plan.flags.push_str(" --deploy stop-first");
-            plan.faults.retain(|it| *it != Fault::Deploy);
+            plan.faults.retain(|fault| *fault != Fault::Deploy);
             plan.faults.push(Fault::Deploy);
         }
         if !matches!(bot, BotKind::Rust { wants_guilds: false })
@@ -317,10 +317,13 @@ impl Plan {
     }
 
     fn draw_faults(&mut self, random: &mut StdRng) {
-        let possible: Vec<_> =
-            Fault::ALL.iter().map(|(_, it)| *it).filter(|it| it.is_possible(self)).collect();
+        let possible: Vec<_> = Fault::ALL
+            .iter()
+            .map(|(_, fault)| *fault)
+            .filter(|fault| fault.is_possible(self))
+            .collect();
         match random.random_range(0..10) {
-            0 => self.faults = possible.into_iter().filter(|it| it.is_orderly()).collect(),
+            0 => self.faults = possible.into_iter().filter(|fault| fault.is_orderly()).collect(),
             1 if self.nodes > 1 => {
                 self.faults = vec![Fault::Drain, Fault::Freeze];
                 (self.loads, self.misses_no_broadcast) = (vec![Load::Messages], true);

@@ -105,7 +105,7 @@ pub(crate) fn fail(why: String) {
 
 /// How many log lines have had this text.
 pub(crate) fn logged(text: &str) -> usize {
-    RECORD.lock().logged.iter().filter(|it| it.contains(text)).count()
+    RECORD.lock().logged.iter().filter(|line| line.contains(text)).count()
 }
 
 pub(crate) fn has_failed() -> bool {

@@ -44,7 +44,10 @@ impl Reshardings {
     pub(crate) fn act(&mut self, world: &World, cluster: &Cluster, state: &State) -> Duration {
         if now() >= self.asks_at && state.resharding().side.is_none() {
             self.asks_at = now() + millis(500, 3_000);
-            cluster.machines.choose(&mut rand::rng()).inspect(|it| begin(world, it, state));
+            cluster
+                .machines
+                .choose(&mut rand::rng())
+                .inspect(|machine| begin(world, machine, state));
         }
         self.silence_an_old_shard(world, state);
         let Some(pause) = state.resharding().pause() else { return Duration::MAX };
@@ -57,7 +60,8 @@ impl Reshardings {
     /// Lets a connection die as the comparison begins, for long enough to outlast it.
     fn silence_an_old_shard(&mut self, world: &World, state: &State) {
         let Some((new, _)) = state.resharding().pending() else { return };
-        if self.connected == new.set || new.shards().values().any(|it| it.session().is_none()) {
+        if self.connected == new.set || new.shards().values().any(|shard| shard.session().is_none())
+        {
             return;
         }
         self.connected = new.set;

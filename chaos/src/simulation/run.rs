@@ -230,11 +230,12 @@ impl Run {
         let has = |process: &Process, id| {
             [&process.got, &process.second_got]
                 .iter()
-                .any(|it| it.lock().session.as_ref() == Some(id))
+                .any(|received| received.lock().session.as_ref() == Some(id))
         };
-        let with = |id| living.iter().copied().find(|it| has(it, id));
-        let loaded = claims.filter(|it| it.is_resumable && it.status == ClaimStatus::Connected);
-        loaded.filter_map(|it| with(&it.process.session.0)).collect()
+        let with = |id| living.iter().copied().find(|process| has(process, id));
+        let loaded =
+            claims.filter(|claim| claim.is_resumable && claim.status == ClaimStatus::Connected);
+        loaded.filter_map(|claim| with(&claim.process.session.0)).collect()
     }
 
     fn healthy_machines(&self) -> impl Iterator<Item = &Machine> {
@@ -242,8 +243,9 @@ impl Run {
     }
 
     fn departure_problem(&self) -> Option<Problem> {
-        let stops = |it: &Machine| it.process.is_none() || it.is_stopping();
-        let machine = self.healthy_machines().find(|it| it.is_leaving || stops(it))?;
+        let stops = |machine: &Machine| machine.process.is_none() || machine.is_stopping();
+        let machine =
+            self.healthy_machines().find(|machine| machine.is_leaving || stops(machine))?;
         Some((Condition::Recovery, format!("{} does not finish its stop", machine.name())))
     }
 
@@ -256,7 +258,7 @@ impl Run {
         self.healthy_machines().find_map(|machine| {
             let id = self.world.node(machine.number).map(|node| node.probe.raft.id());
             let presence =
-                id.and_then(|id| self.states.newest.nodes().get(&id)).map(|it| it.presence);
+                id.and_then(|id| self.states.newest.nodes().get(&id)).map(|node| node.presence);
             let problem = match presence {
                 None => "has not started",
                 Some(NodePresence::Present) if machine.has_lease() => return None,
@@ -270,7 +272,7 @@ impl Run {
     pub(crate) fn connection_problem(&self) -> Option<String> {
         let (discord, shards) = (self.world.discord.lock(), self.states.newest.shards());
         let connected =
-            shards.values().filter_map(session_of).filter(|it| discord.is_connected(*it));
+            shards.values().filter_map(session_of).filter(|session| discord.is_connected(*session));
         let (connected, all) = (connected.count(), self.world.plan.shards as usize);
         (connected < all).then(|| format!("{connected} of {all} shards are connected"))
     }
@@ -282,7 +284,7 @@ impl Run {
         for session in self.states.newest.shards().values().filter_map(session_of) {
             let own = &discord.sessions[session];
             if let Some(guild) =
-                discord.guilds.keys().copied().find(|it| !own.has_ended && own.has(*it))
+                discord.guilds.keys().copied().find(|guild| !own.has_ended && own.has(*guild))
             {
                 events.push((session, discord.happen(guild)));
             }
@@ -318,7 +320,8 @@ impl Run {
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
         let (mut missing, mut omitted) = (Vec::new(), 0);
         for (id, shard) in self.states.newest.shards() {
-            let Some(session) = session_of(shard).filter(|it| discord.is_connected(*it)) else {
+            let Some(session) = session_of(shard).filter(|session| discord.is_connected(*session))
+            else {
                 return Some(format!("shard {id} has no connected session"));
             };
             let events = discord.owed(session, usize::MAX);
@@ -355,13 +358,14 @@ impl Run {
             let shard = shards.get(&shard_of(guild, shards.len()))?;
             let nodes = self.world.nodes.lock();
             let (machine, _) =
-                nodes.iter().find(|(_, it)| shard.is_owned_by(it.probe.raft.id()))?;
+                nodes.iter().find(|(_, node)| shard.is_owned_by(node.probe.raft.id()))?;
             Some(Reader::Node(*machine))
         };
         let serving = self.serving();
         discord.guilds.iter().find_map(|(guild, roles)| {
-            let process = serving.iter().find(|it| it.has(*guild));
-            let reader = process.map(|it| Reader::Process(it.id)).or_else(|| owner(*guild));
+            let process = serving.iter().find(|process| process.has(*guild));
+            let reader =
+                process.map(|process| Reader::Process(process.id)).or_else(|| owner(*guild));
             let known = reader.and_then(|reader| ledger.caches.get(&reader)?.get(guild));
             // A cache may lack the roles that a replay has left out.
             let sure = |roles: &BTreeSet<u64>| roles - &discord.omitted;

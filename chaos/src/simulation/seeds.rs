@@ -49,7 +49,8 @@ pub(crate) fn run(seeds: Range<u64>, arguments: &Arguments) -> io::Result<bool> 
                 return Ok(());
             };
             let mut outcome = run_checked(seed, choices, arguments)?;
-            outcome.failure = outcome.failure.map(|it| describe_failure(seed, choices, &it));
+            outcome.failure =
+                outcome.failure.map(|failure| describe_failure(seed, choices, &failure));
             let mut totals = totals.lock();
             totals.add(seed, outcome);
             progress.inc(1);

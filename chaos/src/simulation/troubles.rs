@@ -69,7 +69,7 @@ impl Trouble {
     ];
 
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, it)| *it == self).expect("all are listed").0
+        Self::ALL.iter().find(|(_, trouble)| *trouble == self).expect("all are listed").0
     }
 
     pub(crate) const fn needs_peers(self) -> bool {
@@ -117,7 +117,8 @@ impl Trouble {
     /// Does what happens at once, and returns what lasts.
     pub(crate) fn strike(self, world: &World, cluster: &mut Cluster) -> Vec<Effect> {
         let all = 0..world.plan.nodes;
-        let leads = |it: &usize| world.node(*it).is_some_and(|node| node.probe.raft.is_leader());
+        let leads =
+            |machine: &usize| world.node(*machine).is_some_and(|node| node.probe.raft.is_leader());
         let leader = all.clone().find(leads).unwrap_or_default();
         let any = rand::random_range(all.clone());
         match self {
@@ -134,7 +135,9 @@ impl Trouble {
             Self::BrokenLink => broken_link(world, any),
             Self::RefusedNode => vec![Effect::NoDiscord(any, Outage::Refused)],
             Self::DroppedPackets => vec![Effect::NoDiscord(any, Outage::Dropped)],
-            Self::RefusedCluster => all.map(|it| Effect::NoDiscord(it, Outage::Refused)).collect(),
+            Self::RefusedCluster => {
+                all.map(|machine| Effect::NoDiscord(machine, Outage::Refused)).collect()
+            }
             Self::NoQuorum => no_links(world),
         }
     }
@@ -166,6 +169,6 @@ pub(crate) fn no_links(world: &World) -> Vec<Effect> {
 }
 
 fn other_machine(world: &World, machine: usize) -> usize {
-    let others = (0..world.plan.nodes).filter(|it| *it != machine);
+    let others = (0..world.plan.nodes).filter(|other| *other != machine);
     others.choose(&mut rand::rng()).expect("the plan has peers")
 }

@@ -131,7 +131,7 @@ impl World {
 
     /// The processes that have not ended, the oldest first.
     pub(crate) fn living(&self) -> Vec<&'static Process> {
-        self.processes.lock().iter().copied().filter(|it| it.is_alive()).collect()
+        self.processes.lock().iter().copied().filter(|process| process.is_alive()).collect()
     }
 
     pub(crate) fn node(&self, machine: usize) -> Option<StartedNode> {
@@ -147,7 +147,7 @@ impl Simulation for Hooks {
         if self.0.phase() != Phase::Faults || !rand::random_bool(*chance) {
             return None;
         }
-        let (name, _) = PAUSE_POINTS.iter().find(|(_, it)| *it == point)?;
+        let (name, _) = PAUSE_POINTS.iter().find(|(_, known)| *known == point)?;
         let span = any_span(Duration::from_millis(1), PAUSE_MAX);
         record::count(name);
         record::trace(&format!("pause for {span:.3?}: {name}"));

@@ -121,10 +121,10 @@ fn copy(row: &CopyRow) -> Vec<String> {
         format!("{status}{}", if row.outdated { ", not deployed" } else { "" }),
         thousands(row.bot_restarts.max(row.restarts).into()),
         dash(row.last_end.clone()),
-        dash(usage.map(|it| uptime(it.uptime_ms))),
-        dash(usage.and_then(|it| Some(format!("{} MiB", thousands(it.memory_bytes? >> 20))))),
-        dash(usage.and_then(|it| Some(it.commit.as_ref()?.chars().take(7).collect()))),
-        dash(usage.and_then(|it| Some(format!("{} %", it.processor_percent?)))),
+        dash(usage.map(|usage| uptime(usage.uptime_ms))),
+        dash(usage.and_then(|usage| Some(format!("{} MiB", thousands(usage.memory_bytes? >> 20))))),
+        dash(usage.and_then(|usage| Some(usage.commit.as_ref()?.chars().take(7).collect()))),
+        dash(usage.and_then(|usage| Some(format!("{} %", usage.processor_percent?)))),
         dash(row.release.clone()),
     ]
 }

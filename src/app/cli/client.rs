@@ -166,7 +166,7 @@ impl ApiClient {
         after: &str,
         bot_shard: Option<u32>,
     ) -> Result<LogsView, CommandFailure> {
-        let only = bot_shard.map(|it| format!("&botShard={it}")).unwrap_or_default();
+        let only = bot_shard.map(|bot_shard| format!("&botShard={bot_shard}")).unwrap_or_default();
         self.ask(Method::GET, &format!("logs?after={after}{only}"), None).await
     }
 
@@ -353,7 +353,7 @@ impl ApiClient {
             )),
         };
         if status == StatusCode::NOT_FOUND
-            && problem.is_ok_and(|it| it.error.starts_with(NO_SUCH_PATH))
+            && problem.is_ok_and(|problem| problem.error.starts_with(NO_SUCH_PATH))
         {
             return failure.help("The node's version of apolo is older than this command. Update it, or ask another node.");
         }
@@ -367,8 +367,11 @@ impl ApiClient {
 
 fn no_node(config: &Config, whom: &str) -> CommandFailure {
     let origin = config.origin(SettingKey::DataDir.as_str());
-    let dev = RunningDev::instead_of(config).map(|it| {
-        format!(" For the `apolo dev` of this folder, add --data-dir {}", it.data_dir.display())
+    let dev = RunningDev::instead_of(config).map(|running| {
+        format!(
+            " For the `apolo dev` of this folder, add --data-dir {}",
+            running.data_dir.display()
+        )
     });
     CommandFailure::failed(format!("no node is running in {}: there is no {whom}", config.data_dir.display()))
         .help(format!(

@@ -39,7 +39,7 @@ impl FlagsOrDev {
     /// For commands that control the bot's process, or read its output.
     pub(super) fn client_for_bot(self) -> Result<ApiClient, CommandFailure> {
         let (config, dev) = self.choose()?;
-        if dev.is_some_and(|it| it.nodes > 1) {
+        if dev.is_some_and(|running| running.nodes > 1) {
             return Err(CommandFailure::failed("with --nodes, `apolo dev` runs the bot outside its nodes")
                 .help("The bot's output is in that terminal, and a button in the chat deploys it. Without --nodes, this command works."));
         }
@@ -97,16 +97,18 @@ fn find() -> Option<RunningDev> {
     let name = prefix.file_name()?.to_str()?;
     let files = fs::read_dir(prefix.parent()?).ok()?.flatten();
     // The cache may be in a folder that other users share, and a command sends its token to the node.
-    let is_own = |it: &fs::DirEntry| it.metadata().is_ok_and(|it| it.uid() == geteuid().as_raw());
+    let is_own = |file: &fs::DirEntry| {
+        file.metadata().is_ok_and(|metadata| metadata.uid() == geteuid().as_raw())
+    };
     let mut runs =
-        files.filter(|it| it.file_name().to_string_lossy().starts_with(name) && is_own(it));
+        files.filter(|file| file.file_name().to_string_lossy().starts_with(name) && is_own(file));
     runs.find_map(|run| {
         let dirs: Vec<PathBuf> = serde_json::from_slice(&fs::read(run.path()).ok()?).ok()?;
-        let data_dir = dirs.iter().find(|it| listens(it))?.clone();
+        let data_dir = dirs.iter().find(|directory| listens(directory))?.clone();
         Some(RunningDev { data_dir, nodes: dirs.len() })
     })
 }
 
 fn listens(data_dir: &Path) -> bool {
-    SocketPath::of(data_dir).is_ok_and(|it| UnixStream::connect(it.path()).is_ok())
+    SocketPath::of(data_dir).is_ok_and(|socket| UnixStream::connect(socket.path()).is_ok())
 }

@@ -61,6 +61,6 @@ pub(super) async fn greet(node: OwnBotLink, gateway: Option<std::net::SocketAddr
         format!("shards     {}", cluster.total),
         format!("dashboard  http://{}/", reached(node.http_addr())),
     ];
-    lines.extend(gateway.map(|it| format!("gateway    http://{}/api", reached(it))));
+    lines.extend(gateway.map(|address| format!("gateway    http://{}/api", reached(address))));
     telemetry::log_plainly(&(lines.join("\n") + "\n"));
 }

@@ -54,8 +54,8 @@ fn with_grouped_flags(command: clap::Command) -> clap::Command {
     };
     command.mut_args(|argument| {
         let Some(flag) = argument.get_long() else { return argument };
-        let is_in = |list: &str| list.split(' ').any(|it| it == flag);
-        let heading = SETTING_GROUPS.iter().find(|(_, flags)| is_in(flags)).map(|it| it.0);
+        let is_in = |list: &str| list.split(' ').any(|other| other == flag);
+        let heading = SETTING_GROUPS.iter().find(|(_, flags)| is_in(flags)).map(|group| group.0);
         let is_rare = !is_in(everyday);
         argument.help_heading(heading).hide_short_help(is_rare)
     })
@@ -64,12 +64,16 @@ fn with_grouped_flags(command: clap::Command) -> clap::Command {
 pub(super) fn with_groups(command: clap::Command) -> clap::Command {
     let styles = command.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut rest: Vec<_> = command.get_subcommands().filter(|it| !it.is_hide_set()).collect();
+    let mut rest: Vec<_> =
+        command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (title, names) in GROUPS {
-        let place = |it: &&clap::Command| names.split(' ').position(|name| name == it.get_name());
-        let mut group: Vec<_> =
-            rest.extract_if(.., |it| names.is_empty() || place(it).is_some()).collect();
+        let place = |subcommand: &&clap::Command| {
+            names.split(' ').position(|name| name == subcommand.get_name())
+        };
+        let mut group: Vec<_> = rest
+            .extract_if(.., |subcommand| names.is_empty() || place(subcommand).is_some())
+            .collect();
         group.sort_by_key(place);
         let _ = writeln!(text, "\n{header}{title}:{header:#}");
         for member in group {

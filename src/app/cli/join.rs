@@ -85,8 +85,9 @@ impl Arguments {
         if self.peer.is_empty() && self.bot.bot_shards.is_none() && !self.bot.command.is_empty() {
             let config = load(&self.flags.clone().sources(environment)?)?.config;
             if config.peers.is_empty() && config.discover.is_none() {
-                self.peer
-                    .extend(self.bot.command.drain(..).map(|it| it.to_string_lossy().into_owned()));
+                self.peer.extend(
+                    self.bot.command.drain(..).map(|word| word.to_string_lossy().into_owned()),
+                );
             }
         }
         self.bot.is_placed = !self.bot.command.is_empty();

@@ -122,7 +122,7 @@ fn hidden_crash(lines: &[LogLine], cut: usize, now: UnixMillis) -> Option<String
 }
 
 fn source(line: &LogLine) -> String {
-    let shard = line.bot_shard.map(|it| format!("/{it}")).unwrap_or_default();
+    let shard = line.bot_shard.map(|bot_shard| format!("/{bot_shard}")).unwrap_or_default();
     format!("{}{shard}[{}]", escaped(&line.node), line.pid)
 }
 

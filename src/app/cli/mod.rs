@@ -208,7 +208,7 @@ pub fn definition() -> clap::Command {
 pub fn run() -> ExitCode {
     let cli = match definition()
         .try_get_matches()
-        .and_then(|mut it| Cli::from_arg_matches_mut(&mut it))
+        .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches))
     {
         Ok(cli) => cli,
         Err(error) => {
@@ -234,7 +234,8 @@ pub fn run() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> Result<(), CommandFailure> {
-    let runs_bot = matches!(command, Command::Exec(_)) || std::env::args_os().any(|it| it == "--");
+    let runs_bot =
+        matches!(command, Command::Exec(_)) || std::env::args_os().any(|argument| argument == "--");
     if runs_bot && std::process::id() == 1 {
         return wait_for(launch::init::run());
     }

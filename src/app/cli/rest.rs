@@ -74,7 +74,8 @@ fn describe(rest: &RestView) -> String {
 }
 
 fn cells(row: &RestRouteRow) -> Vec<String> {
-    let answers = row.statuses.iter().map(|it| format!("{}: {}", it.status, thousands(it.count)));
+    let answers =
+        row.statuses.iter().map(|answer| format!("{}: {}", answer.status, thousands(answer.count)));
     let wait = |us: Option<u64>| {
         us.map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", us as f64 / 1_000.0))
     };

@@ -112,7 +112,7 @@ pub(super) async fn node(
     // The bot's stop must not begin before its signal is known. A second signal still takes effect.
     tokio::spawn(follow_stop_signals(
         if bot.command.is_empty() { stop.clone() } else { stop.child_token() },
-        signals.as_ref().map(|it| it.hurry.clone()).unwrap_or_default(),
+        signals.as_ref().map(|signals| signals.hurry.clone()).unwrap_or_default(),
     ));
     let node = tokio::select! {
         node = Node::start(options) => node?,

@@ -153,7 +153,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         simulator.use_real_sizes();
     }
     if arguments.end_when_full {
-        simulator.end_full_sessions(arguments.buffer.map(|it| u64::from(it) * 3 / 4));
+        simulator.end_full_sessions(arguments.buffer.map(|buffer| u64::from(buffer) * 3 / 4));
     }
     let certificate = arguments.tls.as_deref().zip(simulator.certificate());
     let _published = certificate.map(|(path, pem)| publish(path, pem)).transpose()?;

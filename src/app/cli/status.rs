@@ -93,7 +93,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         return Err(CommandFailure::failed(format!("{} is not ready", view.node.name)));
     }
     if arguments.check
-        && let Some(down) = bot_readiness(&view).conditions.iter().find(|it| !it.holds)
+        && let Some(down) =
+            bot_readiness(&view).conditions.iter().find(|condition| !condition.holds)
     {
         return Err(CommandFailure::failed(format!("critical: {}", down.detail)));
     }
@@ -142,7 +143,7 @@ fn coloured(line: &str) -> String {
 /// The short form: the causes, the bot and the nodes.
 fn summarise(view: &StatusView, columns: usize) -> String {
     let (causes, gateway, mut text) = (causes(view), view.gateway.as_ref(), String::new());
-    let is_well = causes.first().is_none_or(|it| it.level == HealthStatus::Healthy);
+    let is_well = causes.first().is_none_or(|cause| cause.level == HealthStatus::Healthy);
     if is_well {
         text.push_str(&verdict(view));
     }
@@ -160,10 +161,10 @@ fn summarise(view: &StatusView, columns: usize) -> String {
         text.extend(totals(view));
     }
     text.extend(view.commands.map(|_| commands(view).lines().take(1).collect::<String>() + "\n"));
-    if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
+    if let Some(side) = view.resharding.as_ref().and_then(|resharding| resharding.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
-    match gateway.map(|it| (it, &it.copies)) {
+    match gateway.map(|gateway| (gateway, &gateway.copies)) {
         Some((_, Some(copies))) => text += &bot_shards::copies(copies, true),
         Some((gateway, None)) => text += &format!("{}\n\n", bot_shards::summary(gateway)),
         None => text.push('\n'),
@@ -176,7 +177,7 @@ fn summarise(view: &StatusView, columns: usize) -> String {
 
 /// A cause, and below it the bot's error and the next step.
 fn lines_of(word: &str, cause: &Cause) -> impl Iterator<Item = String> {
-    let more = cause.error.iter().chain(&cause.step).map(|it| format!("  {}\n", escaped(it)));
+    let more = cause.error.iter().chain(&cause.step).map(|line| format!("  {}\n", escaped(line)));
     std::iter::once(format!("{word}: {}\n", escaped(&cause.text))).chain(more)
 }
 
@@ -204,7 +205,11 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
     text.push_str(&verdict(view));
     let readiness = readiness(view);
     text.push_str(&problems(view, &readiness, verbose));
-    text.extend(gateway.and_then(|it| it.copies.as_ref()).map(|it| bot_shards::copies(it, false)));
+    text.extend(
+        gateway
+            .and_then(|gateway| gateway.copies.as_ref())
+            .map(|copies| bot_shards::copies(copies, false)),
+    );
     if view.health.is_some() {
         text.push_str(&commands(view));
     }
@@ -212,10 +217,12 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
         text.extend(gateway.held.map(bot_shards::line_of_held));
     }
-    if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
+    if let Some(side) = view.resharding.as_ref().and_then(|resharding| resharding.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
-    if let Some(obstacle) = view.resharding.as_ref().and_then(|it| it.obstacle.as_ref()) {
+    if let Some(obstacle) =
+        view.resharding.as_ref().and_then(|resharding| resharding.obstacle.as_ref())
+    {
         let _ = writeln!(text, "no automatic resharding: {obstacle}");
     }
     if let Some(rest) = view.rest.as_ref().filter(|rest| !rest.routes.is_empty()) {
@@ -248,7 +255,7 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
         let _ = write!(text, "\n{tables}");
     }
     text.push_str(ready_line(view, readiness.ready));
-    for condition in readiness.conditions.iter().filter(|it| it.holds) {
+    for condition in readiness.conditions.iter().filter(|condition| condition.holds) {
         let _ = writeln!(text, "  ok  {:<9} {}", condition.name, escaped(&condition.detail));
     }
     text
@@ -301,7 +308,7 @@ fn commands(view: &StatusView) -> String {
         "commands: {share} answered in time, {in_time} of {received} counted in the last minute\n"
     );
     let times = commands.parts().into_iter().filter_map(|(part, times)| {
-        times.map(|it| format!("{part} {} ms (p95 {})", it.median_ms, it.p95_ms))
+        times.map(|times| format!("{part} {} ms (p95 {})", times.median_ms, times.p95_ms))
     });
     for (title, line) in
         [("time", times.collect::<Vec<_>>().join(", ")), ("missed", commands.misses())]
@@ -316,13 +323,19 @@ fn commands(view: &StatusView) -> String {
 /// The failing conditions, and the warnings that are causes. With `verbose`, the other warnings follow.
 fn problems(view: &StatusView, readiness: &Readiness, verbose: bool) -> String {
     let causes = causes(view);
-    let failing = readiness.conditions.iter().filter(|it| !it.holds);
-    let failing = failing.map(|it| format!("  NO  {:<9} {}\n", it.name, escaped(&it.detail)));
-    let warnings = causes.iter().filter(|it| it.is_warning).flat_map(|it| {
-        let is_past = it.kind() == TroubleKind::CopyFailed && it.level == HealthStatus::Healthy;
+    let failing = readiness.conditions.iter().filter(|condition| !condition.holds);
+    let failing = failing
+        .map(|condition| format!("  NO  {:<9} {}\n", condition.name, escaped(&condition.detail)));
+    let warnings = causes.iter().filter(|cause| cause.is_warning).flat_map(|warning| {
+        let is_past =
+            warning.kind() == TroubleKind::CopyFailed && warning.level == HealthStatus::Healthy;
         lines_of(
-            if is_past || it.kind() == TroubleKind::StaysWithData { "note" } else { "warning" },
-            it,
+            if is_past || warning.kind() == TroubleKind::StaysWithData {
+                "note"
+            } else {
+                "warning"
+            },
+            warning,
         )
     });
     let others = if verbose { effects(view) } else { Vec::new() };
@@ -425,7 +438,8 @@ mod tests {
             vec![trouble("noBot", "no bot"), trouble("noQuorum", "no quorum\nat all here")];
         let view = StatusView { troubles, ..apolo_ports::api::sample_view(2) };
 
-        let [piped, verbose] = [false, true].map(|it| describe(&view, it, UnixMillis(0)));
+        let [piped, verbose] =
+            [false, true].map(|is_verbose| describe(&view, is_verbose, UnixMillis(0)));
 
         let summary = summarise(&view, 24);
         assert!(
@@ -433,7 +447,7 @@ mod tests {
             "{summary}"
         );
         assert!(summary.contains("--help`.\n\n2 of 2"), "{summary}");
-        assert_eq!([piped, verbose].map(|it| it.matches("warning: ").count()), [1, 2]);
+        assert_eq!([piped, verbose].map(|text| text.matches("warning: ").count()), [1, 2]);
     }
 
     #[test]
@@ -454,7 +468,7 @@ mod tests {
         let mut view = StatusView { commands: Some(all), ..apolo_ports::api::sample_view(2) };
         let forms =
             |view: &StatusView| [summarise(view, 100), describe(view, false, UnixMillis(0))];
-        assert!(forms(&view).iter().all(|it| it.contains("100 %")));
+        assert!(forms(&view).iter().all(|form| form.contains("100 %")));
 
         view.health.as_mut().unwrap().status = HealthStatus::Critical;
 

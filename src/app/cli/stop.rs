@@ -167,11 +167,11 @@ async fn until_copy_started(
 }
 
 fn has_stopped(copies: &CopiesView, is_late: bool) -> Progress {
-    let running: Vec<_> = copies.rows.iter().filter(|it| !it.stopped).collect();
-    if running.is_empty() || !is_late && running.iter().any(|it| it.status != CopyStatus::Lost) {
+    let running: Vec<_> = copies.rows.iter().filter(|row| !row.stopped).collect();
+    if running.is_empty() || !is_late && running.iter().any(|row| row.status != CopyStatus::Lost) {
         return Ok(running.is_empty());
     }
-    let names: Vec<_> = running.iter().map(|it| it.name()).collect();
+    let names: Vec<_> = running.iter().map(|row| row.name()).collect();
     Err(format!("{} may still run, because its node can't be reached", names.join(", ")))
 }
 
@@ -216,6 +216,8 @@ mod tests {
         };
 
         assert_eq!(progress(false), Ok(false));
-        assert!(progress(true).is_err_and(|it| it.starts_with("the bot on node-2 may still run")));
+        assert!(
+            progress(true).is_err_and(|error| error.starts_with("the bot on node-2 may still run"))
+        );
     }
 }

@@ -118,7 +118,8 @@ pub(super) fn schedules() -> Vec<Vec<u8>> {
         ["*/10 2 * * MON-FRI", "0 30 2 L * ?", "0 0 15W 1,JUL *", "0 9 * * 5#2", "@daily"];
     // Around changes of the clocks.
     let places = ["Europe/Berlin\n1792891800500", "America/Santiago\n1788667200000"];
-    let seeds = patterns.iter().flat_map(|it| places.map(|place| format!("{it}\n{place}")));
+    let seeds =
+        patterns.iter().flat_map(|pattern| places.map(|place| format!("{pattern}\n{place}")));
     seeds.map(Into::into).collect()
 }
 

@@ -50,7 +50,8 @@ fn object(values: impl Strategy<Value = String>) -> impl Strategy<Value = String
     fields.prop_map(|fields| {
         let mut fields: Vec<_> = fields.into_iter().collect();
         fields.sort_by_key(|(_, (place, ..))| *place);
-        let written = |(name, (_, it, value))| format!(r#"{it}"{name}"{it}:{it}{value}{it}"#);
+        let written =
+            |(name, (_, space, value))| format!(r#"{space}"{name}"{space}:{space}{value}{space}"#);
         format!("{{{}}}", fields.into_iter().map(written).collect::<Vec<_>>().join(","))
     })
 }

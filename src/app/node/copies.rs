@@ -120,7 +120,7 @@ impl CopyHost {
         loop {
             let own = code.borrow_and_update().clone();
             tokio::select! {
-                () = self.until(|it| self.lacks(it, &own)) => {
+                () = self.until(|state| self.lacks(state, &own)) => {
                     self.commit_code(own.clone()).await;
                     sleep(LOOK_EVERY).await;
                 }
@@ -169,7 +169,7 @@ impl CopyHost {
     pub(crate) async fn confirm(&self, id: CopyId) -> ! {
         let me = self.raft.id();
         loop {
-            self.until(|it| !it.has_passed(me) || it.failure_of(me).is_some()).await;
+            self.until(|state| !state.has_passed(me) || state.failure_of(me).is_some()).await;
             self.judge(id, None).await;
             sleep(LOOK_EVERY).await;
         }
@@ -178,7 +178,10 @@ impl CopyHost {
     /// Says after each `apolo stop` that the copy has no process.
     pub(crate) async fn confirm_stop(&self, id: CopyId) -> ! {
         loop {
-            self.until(|it| it.bot_stop().is_stopped() && !it.bot_stop().ended.contains(&id)).await;
+            self.until(|state| {
+                state.bot_stop().is_stopped() && !state.bot_stop().ended.contains(&id)
+            })
+            .await;
             let switches = self.state().bot_stop().switches;
             self.commit(CopyCommand::Control(ControlCommand::Stopped(id, switches))).await;
             sleep(LOOK_EVERY).await;
@@ -246,7 +249,9 @@ impl CopyHost {
     pub(crate) async fn next_copy(&self, after: CopyId) -> (CopyId, BotCopy) {
         let find = |copies: &Copies| {
             let mut later = copies.placed.range(CopyId(after.0 + 1)..);
-            later.find(|(_, it)| it.node == self.raft.id()).map(|(id, it)| (*id, it.clone()))
+            later
+                .find(|(_, copy)| copy.node == self.raft.id())
+                .map(|(id, copy)| (*id, copy.clone()))
         };
         self.wait_for(find).await
     }

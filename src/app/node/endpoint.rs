@@ -67,8 +67,8 @@ impl Endpoints {
             Ok::<_, NodeError>(Endpoint { address, server })
         };
         Ok(Self {
-            gateway: gateway.map(|it| serve(it, PortKind::Gateway)).transpose()?,
-            rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
+            gateway: gateway.map(|listener| serve(listener, PortKind::Gateway)).transpose()?,
+            rest_only: rest_only.map(|listener| serve(listener, PortKind::RestOnly)).transpose()?,
             bot_port: None,
             supervised: rest.supervised.clone(),
             rest,
@@ -82,7 +82,7 @@ impl Endpoints {
     /// Completes when all ports have stopped, and their last REST requests have their answers.
     pub(super) fn requests_finished(&self) -> impl Future<Output = Vec<()>> + use<> {
         let open = [&self.gateway, &self.rest_only].into_iter().flatten();
-        join_all(open.map(|it| it.server.requests_finished()).collect::<Vec<_>>())
+        join_all(open.map(|endpoint| endpoint.server.requests_finished()).collect::<Vec<_>>())
     }
 
     /// Starts to accept bots.

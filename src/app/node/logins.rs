@@ -44,9 +44,9 @@ impl DiscordLogins {
 
     /// The addresses at which a session begins. Empty if they can't be looked up.
     pub(crate) async fn gateway_addresses(&self) -> Vec<SocketAddr> {
-        let url = self.state().gateway().and_then(|it| Url::parse(&it.url).ok());
+        let url = self.state().gateway().and_then(|gateway| Url::parse(&gateway.url).ok());
         let name =
-            url.and_then(|it| Some(format!("{}:{}", it.host()?, it.port_or_known_default()?)));
+            url.and_then(|url| Some(format!("{}:{}", url.host()?, url.port_or_known_default()?)));
         let Some(name) = name else { return Vec::new() };
         lookup_host(name).await.into_iter().flatten().collect()
     }

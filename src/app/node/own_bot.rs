@@ -121,7 +121,7 @@ impl OwnBotLink {
         spawn_blocking(move || {
             let file =
                 fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-            if let Err(error) = file.and_then(|mut it| it.write_all(&command)) {
+            if let Err(error) = file.and_then(|mut file| file.write_all(&command)) {
                 warn!(%error, "could not note in the data directory that the bot has been ready");
             }
         });

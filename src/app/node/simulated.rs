@@ -65,7 +65,7 @@ pub async fn start(options: Options, host: Arc<dyn Host>) -> Result<(Node, NodeP
         leave: Arc::clone(&node.leave),
         resharder: node.services.resharder.clone(),
         api: node.api.clone(),
-        gateway: node.endpoints.gateway.as_ref().map(|it| it.server.simulated_port()),
+        gateway: node.endpoints.gateway.as_ref().map(|endpoint| endpoint.server.simulated_port()),
         transport: node.member.transport.clone(),
     };
     Ok((node, probe))

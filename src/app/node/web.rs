@@ -83,15 +83,15 @@ impl WebForward {
 fn hosts(raft: &RaftHandle, transport: &Transport) -> Vec<IpAddr> {
     let state = raft.states().borrow().clone();
     let mut copies: Vec<_> =
-        state.copies().placed.values().filter(|it| state.is_serving(it)).collect();
-    copies.sort_by_key(|it| (it.is_stopping, it.node != raft.id()));
+        state.copies().placed.values().filter(|copy| state.is_serving(copy)).collect();
+    copies.sort_by_key(|copy| (copy.is_stopping, copy.node != raft.id()));
     let address = |node| {
         if node == raft.id() {
             return Some(Ipv4Addr::LOCALHOST.into());
         }
         transport.watch(node)?.borrow().as_ref().map(|peer| peer.address.ip())
     };
-    copies.into_iter().filter_map(|it| address(it.node)).collect()
+    copies.into_iter().filter_map(|copy| address(copy.node)).collect()
 }
 
 /// Returns whether a copy has accepted the connection.

@@ -70,7 +70,8 @@ impl BypassWatch {
     async fn is_connected(&self, logins: &DiscordLogins) -> bool {
         let (launcher, process) = (Arc::clone(&self.launcher), self.process);
         let peers = spawn_blocking(move || launcher.peers(process)).await.unwrap_or_default();
-        !peers.is_empty() && logins.gateway_addresses().await.iter().any(|it| peers.contains(it))
+        !peers.is_empty()
+            && logins.gateway_addresses().await.iter().any(|address| peers.contains(address))
     }
 }
 

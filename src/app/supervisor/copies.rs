@@ -266,7 +266,7 @@ impl CopyRunner {
     async fn may_start(&self, id: CopyId, is_trial: bool) {
         // Under `--deploy stop-first`, a trial is placed while the old copy still stops.
         self.host
-            .until(|it| !is_trial || !it.copies().rivals(id).any(|(_, old)| old.is_stopping))
+            .until(|state| !is_trial || !state.copies().rivals(id).any(|(_, old)| old.is_stopping))
             .await;
         self.host.leased().await;
     }
@@ -289,7 +289,7 @@ impl CopyRunner {
             warn!("this node is cut off from its cluster, so it pauses its copy of the bot");
             let is_back = timeout(PAUSE_MAX, self.host.leased()).await.is_ok();
             let copies = self.host.copies();
-            let is_needed = copies.placed.get(&id).is_some_and(|it| !it.is_stopping);
+            let is_needed = copies.placed.get(&id).is_some_and(|copy| !copy.is_stopping);
             if !is_back || !is_needed || copies.rivals(id).any(|(other, _)| other > id) {
                 return warn!(has_successor = is_back, "the paused copy of the bot is ended");
             }
@@ -302,7 +302,7 @@ impl CopyRunner {
     async fn dismissed(&self, id: CopyId) -> bool {
         let find = |copies: &Copies| {
             let has_moved =
-                || copies.rivals(id).any(|(other, it)| other > id && it.report.is_ready);
+                || copies.rivals(id).any(|(other, rival)| other > id && rival.report.is_ready);
             copies.placed.get(&id).is_none_or(|copy| copy.is_stopping).then(has_moved)
         };
         self.host.wait_for(find).await
@@ -368,8 +368,8 @@ impl CopyRunner {
                 tokio::join!(bot.deploy_with_notes(sender, options), pass_notes).0
             };
             let failure = tokio::select! {
-                deployed = Box::pin(deploy) => deployed.err().map(|it| shortened(&it.to_string())),
-                () = self.host.wait_for(|it| (it.deploy != number).then_some(())) => continue,
+                deployed = Box::pin(deploy) => deployed.err().map(|error| shortened(&error.to_string())),
+                () = self.host.wait_for(|copies| (copies.deploy != number).then_some(())) => continue,
             };
             self.host.commit_code(self.code()).await;
             self.host.commit(CopyCommand::Deployed { copy: id, number, failure }).await;

@@ -155,7 +155,7 @@ impl SupervisedBot {
     /// Waits until the copy has ended for good.
     pub(crate) async fn ended(&self) -> BotEnd {
         let mut states = self.states();
-        match states.wait_for(|it| matches!(it, BotState::Ended(_))).await.as_deref() {
+        match states.wait_for(|state| matches!(state, BotState::Ended(_))).await.as_deref() {
             Ok(BotState::Ended(end)) => end.clone(),
             _ => BotEnd::Stopped,
         }

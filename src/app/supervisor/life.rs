@@ -144,7 +144,7 @@ impl HangRule {
         } else if observation.is_alone {
             Some(self)
         } else {
-            let timeout = self.timeout.map(|it| it.saturating_add(OTHERS_TRY_FOR));
+            let timeout = self.timeout.map(|timeout| timeout.saturating_add(OTHERS_TRY_FOR));
             observation.lacks_all_connections.then_some(Self { timeout, ..self })
         }
     }
@@ -187,7 +187,7 @@ impl ProcessLife {
         let was_silent = before.map_or(Duration::ZERO, |(_, span)| span);
         let silent = before.map_or(Duration::ZERO, |(_, span)| span + counted);
         self.silence = since.map(|ping| (ping, silent));
-        let reached = rule.timeout.filter(|it| was_silent < *it && *it <= silent);
+        let reached = rule.timeout.filter(|timeout| was_silent < *timeout && *timeout <= silent);
 
         self.phase = match self.phase {
             Phase::Hung { .. } => self.phase,
@@ -225,9 +225,9 @@ impl ProcessLife {
 impl EndsInARow {
     /// Counts an end. `None` stands for a process that could not be started.
     pub(super) fn count(&mut self, life: Option<&ProcessLife>) {
-        if life
-            .is_some_and(|it| matches!(it.phase, Phase::Proved | Phase::Hung { was_proved: true }))
-        {
+        if life.is_some_and(|life| {
+            matches!(life.phase, Phase::Proved | Phase::Hung { was_proved: true })
+        }) {
             *self = Self::default();
         }
         self.all = self.all.saturating_add(1);

@@ -47,18 +47,20 @@ impl ProcessMeter {
     /// Takes a measurement, `passed` after the last one.
     fn take(&mut self, measured: Option<ProcessUsage>, is_ready: bool, passed: Duration) {
         let usage = &mut self.usage;
-        let before = std::mem::replace(&mut usage.processor_ms, measured.map(|it| it.processor_ms));
+        let before =
+            std::mem::replace(&mut usage.processor_ms, measured.map(|usage| usage.processor_ms));
         let used = usage.processor_ms.zip(before).map(|(now, before)| now.saturating_sub(before));
         usage.processor_percent = used.and_then(|ms| (100 * ms).checked_div(whole_millis(passed)));
         usage.uptime_ms += whole_millis(passed);
-        usage.memory_bytes = measured.map(|it| it.memory_bytes);
+        usage.memory_bytes = measured.map(|usage| usage.memory_bytes);
 
         self.ready_for += if is_ready { passed } else { Duration::ZERO };
         if usage.memory_limit_bytes.is_none() || self.ready_for < WARMS_UP_FOR {
             return;
         }
         let is_above = usage.memory_bytes > usage.memory_limit_bytes;
-        self.above_for = is_above.then(|| self.above_for.map_or(Duration::ZERO, |it| it + passed));
+        self.above_for =
+            is_above.then(|| self.above_for.map_or(Duration::ZERO, |duration| duration + passed));
         self.has_fit |= !is_above && measured.is_some();
         if usage.memory_bytes.is_none() && before.is_none() {
             usage.warning = Some("is not limited, because --bot-memory needs Linux".to_owned());
@@ -112,18 +114,19 @@ pub(super) async fn measure(
             usage.pid = pid;
             usage.memory_limit_bytes = memory_limit_bytes;
             usage.renewals = meter.usage.renewals;
-            usage.commit = pid.and_then(|it| supervisor.launcher.commit(it));
+            usage.commit = pid.and_then(|process| supervisor.launcher.commit(process));
             meter = ProcessMeter { pid, usage, ..ProcessMeter::default() };
             at = Instant::now();
         }
         let (launcher, had_warning) =
             (Arc::clone(&supervisor.launcher), meter.usage.warning.is_some());
-        let measure =
-            move || (pid.and_then(|it| launcher.usage(it)), launcher.has_unknown_library());
+        let measure = move || {
+            (pid.and_then(|process| launcher.usage(process)), launcher.has_unknown_library())
+        };
         let (measured, is_unknown) = spawn_blocking(measure).await.unwrap_or_default();
         meter.take(measured, is_ready, std::mem::replace(&mut at, Instant::now()).elapsed());
         // One note is enough for all bot shards.
-        if is_unknown && pid.is_some() && shard.is_none_or(|it| it.index == 0) {
+        if is_unknown && pid.is_some() && shard.is_none_or(|shard| shard.index == 0) {
             meter.usage.warning.get_or_insert_with(|| UNKNOWN_LIBRARY.to_owned());
         }
         if !had_warning && let Some(warning) = &meter.usage.warning {
@@ -141,7 +144,7 @@ pub(super) async fn measure(
         // 2. Renew it, unless a deploy or a move does that anyway.
         if meter.needs_renewal() && at >= retry_at && !node.replaces_copies() {
             warn!(
-                mib = meter.usage.memory_bytes.map(|it| it >> 20),
+                mib = meter.usage.memory_bytes.map(|bytes| bytes >> 20),
                 "the bot stays above --bot-memory, so it is renewed"
             );
             metrics::counter!("apolo_bot_renewals_total").increment(1);

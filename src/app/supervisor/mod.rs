@@ -180,7 +180,7 @@ impl Supervisor {
         let node = node.own_bot_link();
         let keeps_copies = !rules.moves && !is_planted(PlantedFault::ForgottenHome);
         self.findings.send_modify(|findings| findings.keeps_copies = keeps_copies);
-        self.code.send_modify(|it| it.release.clone_from(&rules.release));
+        self.code.send_modify(|code| code.release.clone_from(&rules.release));
         // A simulated bot has no command, and leaves no notes on the disk.
         let (precedents, good_starts) = match self.launcher.command() {
             Some(command) => {

@@ -118,7 +118,8 @@ impl StartedProcess {
         self.bar = self.claims.bar();
         // A blocked process can't end its own children.
         let silent_since = self.claims.observation().unanswered_since;
-        if self.life.is_hung() || silent_since.is_some_and(|it| it.elapsed() >= FINISHES_FOR) {
+        if self.life.is_hung() || silent_since.is_some_and(|since| since.elapsed() >= FINISHES_FOR)
+        {
             self.tree.signal_detached(signal);
         }
         if self.life.is_hung() && silent_since.is_some() {

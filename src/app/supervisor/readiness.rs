@@ -22,75 +22,88 @@ impl ProcessClaims {
     /// For a process that is about to start.
     pub(super) fn from_now(node: Option<OwnBotLink>, shard: Option<BotShard>) -> Self {
         let start = BotStart::new(shard);
-        node.iter().for_each(|it| it.connections.add_start(&start, &it.claims()));
+        node.iter().for_each(|node| node.connections.add_start(&start, &node.claims()));
         Self { node, start }
     }
 
     pub(super) fn observation(&self) -> ProcessObservation {
         let node = self.node.as_ref();
         let claims = self.all();
-        let waiting =
-            claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process)).count();
+        let waiting = claims
+            .waiting()
+            .iter()
+            .filter(|waiter| self.is_own(waiter.node, &waiter.process))
+            .count();
         let connections = self.connections() + waiting;
         ProcessObservation {
-            lacks_connection: self.needed(&claims).is_none_or(|it| connections < it)
+            lacks_connection: self.needed(&claims).is_none_or(|needed| connections < needed)
                 && !self.start.has_successor(),
             lacks_all_connections: connections == 0,
             is_alone: node.is_some_and(OwnBotLink::is_alone),
             has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
             has_repeated_event: self.start.has_repeated_event(Instant::now()),
-            has_waiting_command: node
-                .is_some_and(|it| it.connections.has_waiting_command(&self.start, Instant::now())),
-            has_lease: node.is_none_or(|it| it.lease.holds()),
+            has_waiting_command: node.is_some_and(|node| {
+                node.connections.has_waiting_command(&self.start, Instant::now())
+            }),
+            has_lease: node.is_none_or(|node| node.lease.holds()),
             has_guilds: self.is_ready() || !self.uses_gateway(),
             is_kept_waiting: self.is_spare()
                 || self.waits_for(ClaimRequest::Guilds)
                 || self.lacks_discord(),
-            unanswered_since: node.and_then(|it| it.connections.unanswered_since(&self.start)),
+            unanswered_since: node.and_then(|node| node.connections.unanswered_since(&self.start)),
         }
     }
 
     /// Whether it has its bot shards, with all their guilds.
     pub(super) fn is_ready(&self) -> bool {
         let claims = self.all();
-        let is_loaded = |it: &&Arc<Claim>| it.status == ClaimStatus::Connected && it.is_resumable;
+        let is_loaded =
+            |claim: &&Arc<Claim>| claim.status == ClaimStatus::Connected && claim.is_resumable;
         Some(self.own_granted(&claims).filter(is_loaded).count()) == self.needed(&claims)
     }
 
     /// How many bot shards it should have. `None` unless the bot uses the cluster's gateway.
     fn needed(&self, claims: &Claims) -> Option<usize> {
-        claims.total().map(|it| if self.start.shard.is_some() { 1 } else { it.get() as usize })
+        claims
+            .total()
+            .map(|total| if self.start.shard.is_some() { 1 } else { total.get() as usize })
     }
 
     /// How many of its claims have a connection.
     pub(super) fn connections(&self) -> usize {
-        self.own_granted(&self.all()).filter(|it| it.status == ClaimStatus::Connected).count()
+        self.own_granted(&self.all()).filter(|claim| claim.status == ClaimStatus::Connected).count()
     }
 
     /// The sessions of those claims.
     pub(super) fn connected(&self) -> Vec<ShardSession> {
         let claims = self.all();
-        let connected = self.own_granted(&claims).filter(|it| it.status == ClaimStatus::Connected);
-        connected.map(|it| (it.process.bot_shard, it.process.session.clone())).collect()
+        let connected =
+            self.own_granted(&claims).filter(|claim| claim.status == ClaimStatus::Connected);
+        connected.map(|claim| (claim.process.bot_shard, claim.process.session.clone())).collect()
     }
 
     /// Whether it has lost some of these sessions, and other connections of its own go on.
     pub(super) fn has_replaced(&self, earlier: &[ShardSession]) -> bool {
         let claims = self.all();
-        let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
-        let taking = own.filter(|it| it.request == ClaimRequest::Takeover);
+        let own =
+            claims.waiting().iter().filter(|waiter| self.is_own(waiter.node, &waiter.process));
+        let taking = own.filter(|waiter| waiter.request == ClaimRequest::Takeover);
         let mut present = self.connected();
-        present.extend(taking.map(|it| (it.process.bot_shard, it.process.session.clone())));
-        let lost = || earlier.iter().filter(|it| !present.contains(it)).map(|(_, session)| session);
-        lost().next().is_some() && lost().all(|it| self.start.can_do_without(it))
+        present.extend(
+            taking.map(|waiter| (waiter.process.bot_shard, waiter.process.session.clone())),
+        );
+        let lost = || {
+            earlier.iter().filter(|session| !present.contains(session)).map(|(_, session)| session)
+        };
+        lost().next().is_some() && lost().all(|session| self.start.can_do_without(session))
             || are_replaced(earlier, &present)
-                && !lost().any(|it| self.start.has_lost_better_client(it))
+                && !lost().any(|session| self.start.has_lost_better_client(session))
     }
 
     /// Whether it has lost some of these sessions, and has ended each of them itself.
     pub(super) fn has_logged_out(&self, earlier: &[ShardSession]) -> bool {
         let present = self.connected();
-        let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
+        let mut lost = earlier.iter().filter(|session| !present.contains(session)).peekable();
         lost.peek().is_some() && lost.all(|(_, session)| self.start.has_logged_out(session))
     }
 
@@ -104,19 +117,22 @@ impl ProcessClaims {
     /// Says whether the process has identified, even if it is barred.
     pub(super) fn watch_login(&self) -> impl Fn() -> bool + use<> {
         let (node, start) = (self.node.clone(), Arc::clone(&self.start));
-        move || node.as_ref().is_some_and(|it| it.connections.has_identified(&start))
+        move || node.as_ref().is_some_and(|node| node.connections.has_identified(&start))
     }
 
     /// Whether another process is connected for one of its bot shards, or waits to get that back.
     pub(super) fn has_rival(&self) -> bool {
         let claims = self.all();
-        let connected = claims.granted().filter(|it| it.status == ClaimStatus::Connected);
-        let displaced = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
-        let displaced = displaced.map(|it| (it.node, &it.process));
-        connected.map(|it| (it.node, &it.process)).chain(displaced).any(|(node, process)| {
-            !self.is_own(node, process)
-                && self.start.shard.is_none_or(|own| own == process.bot_shard)
-        })
+        let connected = claims.granted().filter(|claim| claim.status == ClaimStatus::Connected);
+        let displaced =
+            claims.waiting().iter().filter(|waiter| waiter.request == ClaimRequest::Fallback);
+        let displaced = displaced.map(|waiter| (waiter.node, &waiter.process));
+        connected.map(|claim| (claim.node, &claim.process)).chain(displaced).any(
+            |(node, process)| {
+                !self.is_own(node, process)
+                    && self.start.shard.is_none_or(|own| own == process.bot_shard)
+            },
+        )
     }
 
     /// Whether it has handed all its claims over, and gets them back if its successor ends.
@@ -165,8 +181,9 @@ impl ProcessClaims {
 
     fn waits_for(&self, request: ClaimRequest) -> bool {
         let claims = self.all();
-        let mut own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
-        own.any(|it| claims.request_of(it) == request)
+        let mut own =
+            claims.waiting().iter().filter(|waiter| self.is_own(waiter.node, &waiter.process));
+        own.any(|waiter| claims.request_of(waiter) == request)
     }
 
     /// Whether any process of the bot has used the cluster's gateway.
@@ -175,12 +192,12 @@ impl ProcessClaims {
     }
 
     pub(super) fn sessions(&self) -> Vec<SessionId> {
-        self.own_granted(&self.all()).map(|it| it.process.session.clone()).collect()
+        self.own_granted(&self.all()).map(|claim| claim.process.session.clone()).collect()
     }
 
     /// Has the process pinged. The result says whether it has answered on all its connections.
     pub(super) fn ask_for_pongs(&self) -> impl Fn() -> bool + use<> {
-        let asked = self.node.as_ref().map(|it| it.connections.ask_for_pongs(&self.sessions()));
+        let asked = self.node.as_ref().map(|node| node.connections.ask_for_pongs(&self.sessions()));
         move || asked.as_ref().is_none_or(|has_answered| has_answered())
     }
 
@@ -202,7 +219,7 @@ impl ProcessClaims {
     pub(super) fn note_kill(&self) {
         self.node
             .iter()
-            .for_each(|it| it.connections.note_signal(self.start.shard, Instant::now()));
+            .for_each(|node| node.connections.note_signal(self.start.shard, Instant::now()));
     }
 
     /// Tells the status whether the process has outlasted `--stop-timeout`.
@@ -222,17 +239,18 @@ impl ProcessClaims {
         let claims = self.all();
         // A lost claim is connected again as soon as this node counts as back.
         let may_get_events = |status| matches!(status, ClaimStatus::Connected | ClaimStatus::Lost);
-        let served = self.own_granted(&claims).filter(|it| may_get_events(it.status));
-        let sessions = served.map(|it| it.process.session.clone()).collect();
+        let served = self.own_granted(&claims).filter(|claim| may_get_events(claim.status));
+        let sessions = served.map(|claim| claim.process.session.clone()).collect();
         Some(self.node.as_ref()?.ending.stop_events(sessions).await)
     }
 
     /// Lends the process no more events. `None` if no other process has displaced it.
     pub(super) fn stop_lent_events(&self) -> Option<StoppedEvents> {
         let claims = self.all();
-        let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
-        let displaced = own.filter(|it| it.request == ClaimRequest::Fallback);
-        let sessions: Vec<_> = displaced.map(|it| it.process.session.clone()).collect();
+        let own =
+            claims.waiting().iter().filter(|waiter| self.is_own(waiter.node, &waiter.process));
+        let displaced = own.filter(|waiter| waiter.request == ClaimRequest::Fallback);
+        let sessions: Vec<_> = displaced.map(|waiter| waiter.process.session.clone()).collect();
         if sessions.is_empty() {
             return None;
         }
@@ -245,7 +263,7 @@ impl ProcessClaims {
     }
 
     fn own_granted<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
-        claims.granted().filter(|it| self.is_own(it.node, &it.process))
+        claims.granted().filter(|claim| self.is_own(claim.node, &claim.process))
     }
 
     fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {
@@ -258,8 +276,9 @@ fn withholds_ready(node: Option<&OwnBotLink>) -> bool {
 }
 
 fn are_replaced(earlier: &[ShardSession], present: &[ShardSession]) -> bool {
-    let mut lost = earlier.iter().filter(|it| !present.contains(it)).peekable();
-    let has_successor = |lost: &ShardSession| present.iter().any(|it| it.0.excludes(lost.0));
+    let mut lost = earlier.iter().filter(|session| !present.contains(session)).peekable();
+    let has_successor =
+        |lost: &ShardSession| present.iter().any(|session| session.0.excludes(lost.0));
     lost.peek().is_some() && lost.all(has_successor)
 }
 

@@ -94,9 +94,9 @@ impl Supervision {
                 node.output.note_ready(pid, has_passed);
             }
             let has_logged_in = process.life.has_logged_in;
-            let has_changed = |it: &ProcessClaims| {
-                it.is_ready() != is_ready
-                    || !has_logged_in && !it.observation().lacks_all_connections
+            let has_changed = |claims: &ProcessClaims| {
+                claims.is_ready() != is_ready
+                    || !has_logged_in && !claims.observation().lacks_all_connections
             };
             let state = if is_ready {
                 BotState::Ready { pid, has_passed }
@@ -127,14 +127,14 @@ impl Supervision {
             .running
             .as_ref()
             .is_some_and(|process| process.has_unproved_code && !process.has_passed);
-        let life = self.running.take().map(|it| it.life);
+        let life = self.running.take().map(|process| process.life);
         let status = match end {
             ProcessEnd::Exited(Ok(status)) if !self.options.always_restarts => {
                 Some(shell_status(status))
             }
             _ => None,
         };
-        let has_logged_in = life.as_ref().is_some_and(|it| it.has_logged_in);
+        let has_logged_in = life.as_ref().is_some_and(|life| life.has_logged_in);
         match status {
             // Many bots call `exit()` if they can't reach their database.
             Some(0) if !has_logged_in && (self.was_ready || self.supervisor.was_ready()) => {
@@ -195,7 +195,7 @@ impl Supervision {
         let life = ProcessLife::new(rules.hangs, Instant::now());
         let bypass = BypassWatch {
             launcher: Arc::clone(launcher),
-            logins: node.as_ref().map(|it| it.logins.clone()),
+            logins: node.as_ref().map(|node| node.logins.clone()),
             process: tree.process.id(),
         };
         Ok(StartedProcess {

@@ -23,7 +23,7 @@ pub(super) const MOVES: Setting = Setting {
     default: Some("never"),
     scope: Scope::Node,
     set: |config, text| {
-        let moves = ["never", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
+        let moves = ["never", "always"].iter().position(|word| text.eq_ignore_ascii_case(word));
         let moves = moves.ok_or_else(|| Invalid::new("is not a rule for moving the bot"));
         moves.map(|nth| config.bot_moves = nth == 1)
     },
@@ -40,7 +40,7 @@ pub(super) const RELEASE: Setting = Setting {
     scope: Scope::Node,
     set: |config, text| {
         let name = (text.len() <= 255).then(|| text.to_owned());
-        name.map(|it| config.bot_release = Some(it)).ok_or_else(|| Invalid::new("is too long"))
+        name.map(|name| config.bot_release = Some(name)).ok_or_else(|| Invalid::new("is too long"))
     },
     show: |config| config.bot_release.clone(),
 };
@@ -54,12 +54,14 @@ pub(super) const RESTART: Setting = Setting {
     default: None,
     scope: Scope::Node,
     set: |config, text| {
-        let rule = ["on-failure", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
+        let rule = ["on-failure", "always"].iter().position(|word| text.eq_ignore_ascii_case(word));
         let rule = rule.ok_or_else(|| Invalid::new("is not a rule for restarting the bot"));
         rule.map(|nth| config.always_restarts = Some(nth == 1))
     },
     show: |config| {
-        config.always_restarts.map(|it| if it { "always" } else { "on-failure" }.to_owned())
+        config
+            .always_restarts
+            .map(|is_always| if is_always { "always" } else { "on-failure" }.to_owned())
     },
 };
 
@@ -113,7 +115,7 @@ pub(super) const MEMORY: Setting = Setting {
     scope: Scope::Node,
     set: |config, text| {
         value::or_none(text, |text: &str| value::size(text, 16 << 20..=1 << 50))
-            .map(|it| config.bot_memory = it)
+            .map(|size| config.bot_memory = size)
     },
     show: |config| config.bot_memory.map(value::shown_size),
 };
@@ -127,11 +129,11 @@ pub(super) const WEB_FORWARD: Setting = Setting {
     default: None,
     scope: Scope::Node,
     set: |config, text| {
-        let port = |text: &str| text.parse::<u16>().ok().filter(|it| *it > 0);
+        let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
         let ports = text.split_once(':').and_then(|(from, to)| port(from).zip(port(to)));
         let ports = ports.filter(|(from, to)| from != to);
         ports
-            .map(|it| config.web_forward = Some(it))
+            .map(|ports| config.web_forward = Some(ports))
             .ok_or_else(|| Invalid::new("is not a pair of different ports"))
     },
     show: |config| config.web_forward.map(|(from, to)| format!("{from}:{to}")),

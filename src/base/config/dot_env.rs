@@ -96,8 +96,9 @@ pub fn ignored_settings(path: &Path, config: &Config) -> Vec<String> {
     let text = read(path).ok().flatten().unwrap_or_default();
     let environment = Environment::of_process();
     let is_unset = |name: &str| {
-        let setting = SETTINGS.iter().find(|it| it.env.contains(&name)).map(|it| it.key);
-        let secret = SECRETS.into_iter().find(|it| *it == name.trim_end_matches("_FILE"));
+        let setting =
+            SETTINGS.iter().find(|setting| setting.env.contains(&name)).map(|setting| setting.key);
+        let secret = SECRETS.into_iter().find(|secret| *secret == name.trim_end_matches("_FILE"));
         setting
             .or(secret)
             .is_some_and(|key| matches!(config.origin(key), Origin::Default | Origin::Host))
@@ -155,8 +156,8 @@ fn value_of<'a>(
     variables: &'a BTreeMap<String, String>,
     environment: &'a Environment,
 ) -> Option<&'a str> {
-    let any_case = || variables.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
-    let written = variables.get_key_value(name).or_else(any_case).map(|(_, it)| it.as_str());
+    let any_case = || variables.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
+    let written = variables.get_key_value(name).or_else(any_case).map(|(_, text)| text.as_str());
     environment
         .value(name)
         .ok()
@@ -168,11 +169,11 @@ fn value_of<'a>(
 /// The value, if the variable may be the bot's token. A general name, such as `TOKEN`, may have the secret of another
 /// service, so its value must have three parts.
 fn candidate(name: &str, value: &str) -> Option<Token> {
-    let name = BOT_TOKEN_NAMES.iter().find(|it| it.eq_ignore_ascii_case(name))?;
+    let name = BOT_TOKEN_NAMES.iter().find(|known| known.eq_ignore_ascii_case(name))?;
     let token = Token::parse(value)?;
     let text = token.expose();
     let has_form =
-        text.split('.').count() == 3 && !OTHER_TOKENS.iter().any(|it| text.starts_with(it));
+        text.split('.').count() == 3 && !OTHER_TOKENS.iter().any(|prefix| text.starts_with(prefix));
     let is_plain = !text.starts_with(ENCRYPTED);
     (is_plain && (name.starts_with("DISCORD_") || has_form)).then_some(token)
 }
@@ -181,7 +182,7 @@ fn candidate(name: &str, value: &str) -> Option<Token> {
 #[doc(hidden)]
 pub fn is_real(value: &str) -> bool {
     let parts: Vec<_> = value.trim_start_matches("Bot ").split('.').collect();
-    let is_digits = |id: &str| id.bytes().step_by(4).all(|it| matches!(it, b'M'..=b'O'));
+    let is_digits = |id: &str| id.bytes().step_by(4).all(|byte| matches!(byte, b'M'..=b'O'));
     matches!(parts[..], [id, _, _] if (23..=28).contains(&id.len()) && is_digits(id))
 }
 
@@ -224,7 +225,7 @@ mod tests {
 
     fn found(text: &str) -> Option<String> {
         let environment = [("SET", "a.b.c")].into_iter().collect();
-        choose(&variables(text, &environment), &environment).map(|it| it.expose().to_owned())
+        choose(&variables(text, &environment), &environment).map(|token| token.expose().to_owned())
     }
 
     #[test]

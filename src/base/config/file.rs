@@ -31,7 +31,8 @@ pub(super) fn read(path: &Path, named: &Origin, errors: &mut Vec<ConfigError>) -
 
 /// Whether the text has lines such as `NAME=value`, for a shell or Docker.
 fn is_environment(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let mut lines =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let is_name = |name: &str| {
         name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
     };

@@ -61,7 +61,9 @@ impl<const CLIENT: bool> Flags<CLIENT> {
     pub fn words(&self, without: &[&str]) -> Vec<String> {
         let texts = self.texts.iter().filter(|(key, _)| !without.contains(*key));
         let word = |(key, text): (&&str, &String)| {
-            let is_bare = SETTINGS.iter().any(|it| it.key == *key && it.placeholder.is_empty());
+            let is_bare = SETTINGS
+                .iter()
+                .any(|setting| setting.key == *key && setting.placeholder.is_empty());
             if is_bare { format!("--{key}") } else { format!("--{key}={text}") }
         };
         let mut words: Vec<_> = texts.map(word).collect();

@@ -52,12 +52,12 @@ impl HoldNotes {
     /// Reads pairs of `NAME=TEXT`, with `|` or a line break between them.
     pub(super) fn parse(pairs: &str) -> Result<Self, Invalid> {
         let (mut notes, names) = (Self::default(), DEFAULTS.map(|(name, _)| name));
-        for pair in pairs.split(['|', '\n']).filter(|it| !it.trim().is_empty()) {
+        for pair in pairs.split(['|', '\n']).filter(|pair| !pair.trim().is_empty()) {
             let (name, text) = pair
                 .split_once('=')
                 .map(|(name, text)| (name.trim(), text.trim()))
                 .ok_or_else(|| Invalid::new("has a text without `NAME=` before it"))?;
-            let at = names.iter().position(|it| *it == name);
+            let at = names.iter().position(|known| *known == name);
             let at = at.ok_or_else(|| Invalid::new(format!("has the unknown name {name:?}")))?;
             if !(1..=TEXT_CHARS_MAX).contains(&text.chars().count()) {
                 let problem = format!("needs 1 to {TEXT_CHARS_MAX} characters for {name}");
@@ -73,7 +73,7 @@ impl HoldNotes {
         let pairs = DEFAULTS.iter().zip(&self.0);
         let pairs =
             pairs.filter_map(|((name, _), text)| Some(format!("{name}={}", text.as_ref()?)));
-        Some(pairs.collect::<Vec<_>>().join("|")).filter(|it| !it.is_empty())
+        Some(pairs.collect::<Vec<_>>().join("|")).filter(|text| !text.is_empty())
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
     fn named_texts_replace_their_defaults() {
         let notes = HoldNotes::parse("done = Fertig, 1=1 |\nwaiting=Bis {time}\n").unwrap();
 
-        let texts = [Note::Waiting, Note::Done, Note::Retry].map(|it| notes.text(it));
+        let texts = [Note::Waiting, Note::Done, Note::Retry].map(|note| notes.text(note));
         assert_eq!(texts, ["Bis {time}", "Fertig, 1=1", "The bot is back. Please try again."]);
         assert_eq!(HoldNotes::parse(&notes.shown().unwrap()), Ok(notes));
     }

@@ -83,7 +83,10 @@ const ALIASES: &[(&str, &[&str])] = &[
 /// The letters and digits of a name in upper case. `GuildMessages`, `guild_messages` and `GUILD_MESSAGES` become the
 /// same.
 fn letters(name: &str) -> String {
-    name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_uppercase()).collect()
+    name.chars()
+        .filter(char::is_ascii_alphanumeric)
+        .map(|character| character.to_ascii_uppercase())
+        .collect()
 }
 
 /// A set of intents.
@@ -151,9 +154,9 @@ impl Intents {
             }
         };
         match ALIASES.iter().find(|(other, _)| letters(other) == name) {
-            Some((_, meant)) => {
-                Some(Self(meant.iter().filter_map(|name| one(name)).fold(0, |set, it| set | it.0)))
-            }
+            Some((_, meant)) => Some(Self(
+                meant.iter().filter_map(|name| one(name)).fold(0, |set, intents| set | intents.0),
+            )),
             None => one(&name),
         }
     }

@@ -73,7 +73,8 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
     config.token = keep(secret::read(environment, secret::DISCORD_TOKEN));
     config.api_token = keep(secret::read(environment, secret::API_TOKEN));
     config.bot_token = keep(secret::read(environment, secret::BOT_TOKEN));
-    config.notify_url = NotifyUrl::read(environment).map_err(|it| errors.push(it)).ok().flatten();
+    config.notify_url =
+        NotifyUrl::read(environment).map_err(|error| errors.push(error)).ok().flatten();
     let secrets = SECRETS.into_iter().chain([NOTIFY_URL_VARIABLE]);
     let secrets = secrets.filter_map(|name| Some((name, secret::origin(environment, name)?)));
     config.origins.extend(secrets);

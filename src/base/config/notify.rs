@@ -167,7 +167,7 @@ mod tests {
         std::fs::write(&file, URL).unwrap();
         let found = |text: String| {
             std::fs::write(&path, text).unwrap();
-            dot_env::notify_url(&path).map(|it| it.map(|url| url.expose().to_string()))
+            dot_env::notify_url(&path).map(|found| found.map(|url| url.expose().to_string()))
         };
 
         assert_eq!(found(format!("APOLO_NOTIFY_URL={URL} # ours")).unwrap().unwrap(), URL);

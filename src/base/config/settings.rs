@@ -154,7 +154,10 @@ pub const SETTINGS: &[Setting] = &[
         expected: "checkpoint or last",
         default: Some("checkpoint"),
         scope: Scope::Node,
-        set: |config, text| value::names_last_event(text).map(|it| config.names_last_event = it),
+        set: |config, text| {
+            value::names_last_event(text)
+                .map(|names_last_event| config.names_last_event = names_last_event)
+        },
         show: |config| Some(if config.names_last_event { "last" } else { "checkpoint" }.to_owned()),
     },
     bot_settings::DEPLOY,
@@ -226,7 +229,9 @@ pub const SETTINGS: &[Setting] = &[
         expected: "0, or a time such as 10min, up to 1day",
         default: Some("10m"),
         scope: Scope::Node,
-        set: |config, text| value::span(text, 0..=86_400_000).map(|it| config.backlog_time = it),
+        set: |config, text| {
+            value::span(text, 0..=86_400_000).map(|span| config.backlog_time = span)
+        },
         show: |config| Some(value::shown_span(config.backlog_time)),
     },
     Setting {
@@ -404,7 +409,9 @@ pub const SETTINGS: &[Setting] = &[
         expected: "online, idle, dnd or invisible; an activity may follow after ': ', such as playing, watching, listening to or competing in something, or any text",
         default: None,
         scope: Scope::Node,
-        set: |config, text| value::or_none(text, Presence::parse).map(|it| config.presence = it),
+        set: |config, text| {
+            value::or_none(text, Presence::parse).map(|presence| config.presence = presence)
+        },
         show: |config| config.presence.as_ref().map(Presence::to_string),
     },
     Setting {

@@ -17,12 +17,14 @@ const SIGNALS: [(&str, Signal); 6] = [
 pub(super) fn parse(text: &str) -> Result<Signal, Invalid> {
     let text = text.to_ascii_uppercase();
     let name = text.strip_prefix("SIG").unwrap_or(&text);
-    let found = SIGNALS.iter().find(|it| it.0 == name);
-    found.map(|it| it.1).ok_or_else(|| Invalid::new("is not a signal that asks a program to end"))
+    let found = SIGNALS.iter().find(|entry| entry.0 == name);
+    found
+        .map(|entry| entry.1)
+        .ok_or_else(|| Invalid::new("is not a signal that asks a program to end"))
 }
 
 pub(super) fn shown(signal: Signal) -> Option<String> {
-    SIGNALS.iter().find(|it| it.1 == signal).map(|it| format!("SIG{}", it.0))
+    SIGNALS.iter().find(|entry| entry.1 == signal).map(|entry| format!("SIG{}", entry.0))
 }
 
 #[cfg(test)]

@@ -262,5 +262,8 @@ fn hold_notes_may_be_a_list() {
 
     let notes = load(&sources).unwrap().config.hold_notes;
 
-    assert_eq!([Note::Waiting, Note::Done].map(|it| notes.text(it)), ["Moment, bitte", "Fertig"]);
+    assert_eq!(
+        [Note::Waiting, Note::Done].map(|note| notes.text(note)),
+        ["Moment, bitte", "Fertig"]
+    );
 }

@@ -56,7 +56,7 @@ impl BotShard {
 
     /// Those of the cluster's shards that can have guilds of this bot shard, in ascending order.
     pub fn shards(self, shards: ShardTotal) -> impl Iterator<Item = ShardId> {
-        Self::of_shard(shards, (ShardId(self.index), self.total)).map(|it| ShardId(it.index))
+        Self::of_shard(shards, (ShardId(self.index), self.total)).map(|shard| ShardId(shard.index))
     }
 
     /// Whether the guild belongs to this bot shard.
@@ -125,7 +125,7 @@ mod tests {
 
                 prop_assert!(shard != own || to.has(guild));
                 prop_assert!(to.shards(shards).any(|read| read == shard));
-                prop_assert!(BotShard::of_shard(total(bots), (shard, shards)).any(|it| it == to));
+                prop_assert!(BotShard::of_shard(total(bots), (shard, shards)).any(|bot_shard| bot_shard == to));
             }
         }
     }

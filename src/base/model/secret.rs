@@ -26,7 +26,7 @@ impl Token {
     pub fn parse(text: &str) -> Option<Self> {
         let text = trimmed(text);
         let is_scheme =
-            |word: &str| ["Bot", "Bearer"].iter().any(|it| it.eq_ignore_ascii_case(word));
+            |word: &str| ["Bot", "Bearer"].iter().any(|scheme| scheme.eq_ignore_ascii_case(word));
         let text = match text.split_once(char::is_whitespace) {
             Some((word, rest)) if is_scheme(word) => trimmed(rest),
             None if text == "Bot" => "",

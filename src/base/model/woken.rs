@@ -54,7 +54,7 @@ mod tests {
     async fn a_future_is_polled_again_only_after_it_has_asked() {
         let ((sender, mut receiver), polls) = (oneshot::channel(), Cell::new(0));
         let mut waiting = pin!(when_woken(poll_fn(|context| {
-            polls.update(|it| it + 1);
+            polls.update(|count| count + 1);
             receiver.poll_unpin(context)
         })));
         assert!(poll!(&mut waiting).is_pending() && poll!(&mut waiting).is_pending());

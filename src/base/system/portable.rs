@@ -54,7 +54,9 @@ pub(super) fn kill_after(
 
     const WATCH: &str = r#"while kill -0 "$2"; do kill -0 "$1" || kill -9 "$2"; sleep 1; done &"#;
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", WATCH, "sh"]).args([parent, child].map(|it| it.as_raw_nonzero().to_string()));
+    shell
+        .args(["-c", WATCH, "sh"])
+        .args([parent, child].map(|process| process.as_raw_nonzero().to_string()));
     // In a group of its own, it gets no Ctrl-C, and does not count as a process of the bot.
     shell.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     shell.status().map(drop)

@@ -56,7 +56,7 @@ impl LogQueue {
     /// Writes the lines to `writer`. Never returns.
     pub(super) fn write_to<W: for<'a> MakeWriter<'a>>(&self, writer: &W) {
         loop {
-            let next = self.0.1.wait_while(self.queued(), |it| it.lines.is_empty());
+            let next = self.0.1.wait_while(self.queued(), |queued| queued.lines.is_empty());
             let Some((source, line)) = next.unpoisoned().lines.pop_front() else { continue };
             self.queued().remember(&line);
             let is_written = write_line(destination(writer, source), &line).is_ok();
@@ -110,7 +110,7 @@ impl LogQueue {
 
     fn wait(&self, queued: MutexGuard<'_, QueuedLines>, within: Duration) -> bool {
         let (mut queued, _) =
-            self.0.1.wait_timeout_while(queued, within, |it| it.bytes > 0).unpoisoned();
+            self.0.1.wait_timeout_while(queued, within, |queued| queued.bytes > 0).unpoisoned();
         queued.is_late = queued.bytes > 0;
         !queued.is_late
     }
@@ -122,7 +122,7 @@ impl LogQueue {
 
 impl QueuedLines {
     fn remember(&mut self, text: &[u8]) {
-        for line in text.split_inclusive(|byte| *byte == b'\n').filter(|it| it.len() > 1) {
+        for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.len() > 1) {
             self.recent.push_front(line.to_vec());
         }
         self.recent.truncate(RECENT_LINES_MAX);

@@ -298,7 +298,8 @@ impl DirectoryState {
             if self.awaits_admission() {
                 let mut heard_of = self.heard_of.lock().unpoisoned();
                 let room = PEERS_MAX.saturating_sub(heard_of.len());
-                heard_of.extend(from.into_iter().chain(peers.iter().map(|it| it.node)).take(room));
+                heard_of
+                    .extend(from.into_iter().chain(peers.iter().map(|peer| peer.node)).take(room));
                 book.keep(&heard_of);
             }
             peers.iter().for_each(|peer| book.told(peer.node, peer.address));

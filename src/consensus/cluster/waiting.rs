@@ -328,7 +328,7 @@ impl Display for Waiting {
                     f,
                     "by this machine's clock, this node's certificate has expired, and it has not been renewed by {}. \
                      Start the node that has the CA's key, or copy its CA here and set --ca-dir",
-                    Some(list(reasons)).filter(|it| !it.is_empty()).as_deref().unwrap_or("any peer")
+                    Some(list(reasons)).filter(|text| !text.is_empty()).as_deref().unwrap_or("any peer")
                 )
             }
             Self::Forgotten { cluster } => write!(

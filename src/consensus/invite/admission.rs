@@ -129,9 +129,10 @@ impl Admission {
         authority: &CertificateAuthority,
         expired: Result<ExpiredRequest, CodecError>,
     ) -> JoinResponse {
-        let proven = expired.map_err(|error| error.to_string()).and_then(|it| {
-            let identity = authority.check_expired(&it.certificate, &it.request, UnixMillis::now());
-            Ok((identity.map_err(|refusal| refusal.to_string())?, it.request))
+        let proven = expired.map_err(|error| error.to_string()).and_then(|expired| {
+            let identity =
+                authority.check_expired(&expired.certificate, &expired.request, UnixMillis::now());
+            Ok((identity.map_err(|refusal| refusal.to_string())?, expired.request))
         });
         let (identity, request) = match proven {
             Ok(proven) => proven,

@@ -94,7 +94,7 @@ impl ExpiredRenewal<'_> {
                     return Err(NotRenewed::Refused(reason));
                 }
                 Ok((JoinResponse::NoKey { members }, _)) => {
-                    unasked.extend(members.into_iter().filter(|it| !asked.contains(it)));
+                    unasked.extend(members.into_iter().filter(|member| !asked.contains(member)));
                     "it does not have the CA's key".to_owned()
                 }
                 Ok((JoinResponse::Later { reason }, _)) | Err(reason) => reason,

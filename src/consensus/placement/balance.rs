@@ -190,7 +190,7 @@ impl GuildBalance {
         let nodes = i128::try_from(self.nodes.len()).unwrap_or(i128::MAX);
         let win_min = (self.guilds * self.shards * WEIGHT_STEP_MIN_PERCENT / (100 * nodes)).max(1);
         let (lifted, down, up) = steps.into_iter().min_by_key(|(lifted, down, up)| {
-            let of = |candidate: &Option<Candidate>| candidate.map(|it| it.shard);
+            let of = |candidate: &Option<Candidate>| candidate.map(|candidate| candidate.shard);
             (left(*lifted), of(down), of(up))
         })?;
         (before - left(lifted) >= win_min).then_some((down, up))
@@ -221,7 +221,7 @@ fn movable_from(state: &State, id: ShardId, load: &Load) -> Option<NodeId> {
     let is_behind = state
         .backlog_notes()
         .get(&id)
-        .is_some_and(|it| it.behind.iter().any(|(_, lost)| *lost > 0));
+        .is_some_and(|note| note.behind.iter().any(|(_, lost)| *lost > 0));
     if is_behind {
         return None;
     }

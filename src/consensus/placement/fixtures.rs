@@ -102,7 +102,8 @@ impl World {
 
     /// Gives every shard that has an owner a session.
     pub(super) fn identify(&mut self) {
-        let owned = self.state.shards().iter().filter_map(|(id, it)| Some((*id, it.epoch()?)));
+        let owned =
+            self.state.shards().iter().filter_map(|(id, shard)| Some((*id, shard.epoch()?)));
         for (shard, epoch) in owned.collect::<Vec<_>>() {
             let session = Session {
                 number: SessionNumber(1),
@@ -132,7 +133,7 @@ impl World {
             })
         });
         let reports: Vec<_> = reports.collect();
-        let healths: Vec<_> = reports.iter().map(|it| (it.shard, it.health)).collect();
+        let healths: Vec<_> = reports.iter().map(|report| (report.shard, report.health)).collect();
         self.ok(Command::Release(reports));
         let resumed = healths.into_iter().filter_map(|(shard, health)| {
             let epoch = self.state.shards()[&shard].epoch()?;

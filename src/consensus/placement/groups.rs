@@ -47,7 +47,8 @@ pub(super) fn moves(
         let (last, first): (Vec<_>, Vec<_>) =
             homes(groups, takers, own).partition(|home| avoided.contains(home));
         let homes = [first, last].into_iter().find(|homes| !homes.is_empty())?;
-        let mut shards = state.owned_by(*node).filter(|(_, it)| it.handoff().is_none()).peekable();
+        let mut shards =
+            state.owned_by(*node).filter(|(_, shard)| shard.handoff().is_none()).peekable();
         shards.peek()?;
         let mut load = Load::of(state, &homes);
         let moves = shards.take(room).map_while(|(id, shard)| {

@@ -91,7 +91,7 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
 /// Whether a process of the bot has a claim, but is not ready yet. A handoff would wait for it, and so would the shard's
 /// commands. In a deploy, the old process would get no events of a shard that has moved, also just after the new one's end.
 fn process_is_starting(state: &State) -> bool {
-    state.claims().granted().any(|it| !it.is_resumable)
+    state.claims().granted().any(|claim| !claim.is_resumable)
 }
 
 /// Moves all shards of nodes that are being drained. If no other node accepts shards, they stay.

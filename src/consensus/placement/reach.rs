@@ -31,7 +31,8 @@ pub(super) fn moves(
     let homes = takers.iter().copied().filter(|node| reach.confirmed.contains(node));
     let (last, first): (Vec<_>, Vec<_>) = homes.partition(|node| avoid.contains(node));
     let mut load = Load::of(state, if first.is_empty() { &last } else { &first });
-    let stays = |node: &&NodeId| state.nodes().get(node).is_some_and(|it| it.drain == Drain::No);
+    let stays =
+        |node: &&NodeId| state.nodes().get(node).is_some_and(|node| node.drain == Drain::No);
     let shards = reach.lost.iter().filter(stays).flat_map(|node| state.owned_by(*node));
     shards
         .filter(|(_, shard)| shard.handoff().is_none())

@@ -65,8 +65,9 @@ impl PromiseBook {
         node.heard = now;
 
         let has_started = state.life(self.me).is_some_and(|own| own.boot == self.boot);
-        let agrees =
-            electorate.is_some_and(|it| it.id == membership && it.committed <= state.applied());
+        let agrees = electorate.is_some_and(|electorate| {
+            electorate.id == membership && electorate.committed <= state.applied()
+        });
         let is_allowed = life > known || state.may_have_lease(life.node);
         if !is_allowed && is_planted(PlantedFault::PromiseDuringLoss) {
             return VoterAnswer::Promised;
@@ -81,13 +82,13 @@ impl PromiseBook {
     pub(super) fn hearing(&self, now: Moment, life: NodeLoss, state: &State) -> Hearing {
         let node = self.nodes.get(&life.node);
         let ends =
-            node.map_or(self.opened, |it| it.promised) + self.timing.ttl + self.timing.margin;
+            node.map_or(self.opened, |node| node.promised) + self.timing.ttl + self.timing.margin;
         let refuses = state.life(life.node) == Some(life) && state.is_losing(life.node);
-        let heard = node.filter(|it| it.life >= life);
+        let heard = node.filter(|node| node.life >= life);
         Hearing {
             life,
-            silence: heard.map_or(Duration::MAX, |it| now.since(it.heard)),
-            lag: heard.map_or(Duration::ZERO, |it| it.heard.since(it.awaited_since)),
+            silence: heard.map_or(Duration::MAX, |node| now.since(node.heard)),
+            lag: heard.map_or(Duration::ZERO, |node| node.heard.since(node.awaited_since)),
             last_promise_left: refuses.then(|| ends.since(now)),
         }
     }

@@ -106,7 +106,7 @@ impl LossWatch<'_> {
         let lives = state.nodes().keys().filter_map(|node| state.life(*node));
         self.suspicions.is_empty()
             && lease.clock().now() >= self.older_leases_end
-            && self.voter.hearings(lives).iter().all(|it| it.stays_sound(lease.timing()))
+            && self.voter.hearings(lives).iter().all(|hearing| hearing.stays_sound(lease.timing()))
     }
 
     fn predecessor(&self) -> Option<NodeLoss> {

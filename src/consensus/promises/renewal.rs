@@ -71,7 +71,7 @@ impl Voter {
                 _ = rounds.tick() => None,
             };
             if self.own_life() != Some(life)
-                || self.raft.electorate().is_none_or(|it| it.id != electorate.id)
+                || self.raft.electorate().is_none_or(|current| current.id != electorate.id)
             {
                 return RenewalEnd::Outdated;
             }

@@ -64,7 +64,7 @@ impl Hearing {
     /// Whether the node is not suspicious even if its next renewal does not come.
     pub(super) fn stays_sound(&self, timing: &Timing) -> bool {
         let [silence, lag] =
-            [self.silence, self.lag].map(|it| it.saturating_add(timing.renew_every));
+            [self.silence, self.lag].map(|duration| duration.saturating_add(timing.renew_every));
         !Self { silence, lag, ..*self }.is_suspicious(timing)
     }
 }
@@ -72,7 +72,7 @@ impl Hearing {
 impl Suspicion {
     /// Notes an answer that has arrived `now`.
     pub(super) fn note(&mut self, voter: NodeId, asked: Moment, now: Moment, hearing: &Hearing) {
-        let known = self.statements.get(&voter).and_then(|it| it.promise_ends);
+        let known = self.statements.get(&voter).and_then(|statement| statement.promise_ends);
         let promise_ends = known.or_else(|| hearing.last_promise_left.map(|left| now + left));
         self.statements
             .insert(voter, Statement { asked, heard: asked - hearing.silence, promise_ends });
@@ -97,9 +97,9 @@ impl Suspicion {
             return (is_confirmed && now >= older_leases_end).then_some(Verdict::Lost);
         }
         let is_recent = |at: Moment| now.since(at) < timing.ttl / 2;
-        if !electorate
-            .has_quorum(|voter| self.statements.get(&voter).is_some_and(|it| is_recent(it.asked)))
-        {
+        if !electorate.has_quorum(|voter| {
+            self.statements.get(&voter).is_some_and(|statement| is_recent(statement.asked))
+        }) {
             self.grace_ends = None;
             return None;
         }
@@ -118,7 +118,7 @@ impl Suspicion {
             return (own.lag >= timing.ttl * LAG_LEASES_MAX).then_some(Verdict::Lagging);
         }
         let mut others = self.statements.iter().filter(|(voter, _)| **voter != own.life.node);
-        let witness = others.find(|(_, it)| is_recent(it.heard));
+        let witness = others.find(|(_, statement)| is_recent(statement.heard));
         Some(witness.map_or(Verdict::Silent, |(voter, _)| Verdict::HeardBy(*voter)))
     }
 }

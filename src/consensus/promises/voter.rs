@@ -95,7 +95,10 @@ impl Voter {
 
     /// The time since this node has heard a renewal of that life, if it has.
     pub fn silence(&self, life: NodeLoss) -> Option<Duration> {
-        self.hearings([life]).pop().map(|it| it.silence).filter(|silence| *silence != Duration::MAX)
+        self.hearings([life])
+            .pop()
+            .map(|hearing| hearing.silence)
+            .filter(|silence| *silence != Duration::MAX)
     }
 
     /// Reads the clock and the state under the lock, so that no promise follows a hearing that has ruled it out.

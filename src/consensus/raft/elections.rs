@@ -153,14 +153,16 @@ impl RaftHandle {
         let (mut pause, mut vote) = (random_pause(), self.saved_vote());
         loop {
             // This waits while a vote is being saved, so the pauses begin after the disk's time.
-            let leads =
-                self.raft.with_raft_state(|it| it.server_state == ServerState::Leader).await?;
+            let leads = self
+                .raft
+                .with_raft_state(|state| state.server_state == ServerState::Leader)
+                .await?;
             self.send_heartbeats(leads).await?;
             let mut contact = self.elections.contact.lock().await;
             let (now, saved) = (Instant::now(), self.saved_vote());
             if std::mem::replace(&mut vote, saved) != saved {
                 contact.last_step = now;
-                contact.votes += u32::from(saved.is_some_and(|it| !it.committed));
+                contact.votes += u32::from(saved.is_some_and(|vote| !vote.committed));
             }
             if leads {
                 contact.last_step = now + silence;

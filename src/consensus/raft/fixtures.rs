@@ -143,7 +143,7 @@ impl Cluster {
     }
 
     pub fn running(&self) -> impl Iterator<Item = &RaftHandle> {
-        self.members.iter().filter_map(|member| member.running.as_ref().map(|it| &it.0))
+        self.members.iter().filter_map(|member| member.running.as_ref().map(|running| &running.0))
     }
 
     pub async fn leader(&self) -> RaftHandle {

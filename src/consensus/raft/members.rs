@@ -118,7 +118,7 @@ impl Electorate {
     /// Whether a majority of each set agrees.
     pub(crate) fn has_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         let has_majority =
-            |set: &BTreeSet<_>| set.iter().filter(|it| agrees(**it)).count() > set.len() / 2;
+            |set: &BTreeSet<_>| set.iter().filter(|node| agrees(**node)).count() > set.len() / 2;
         !self.sets.is_empty() && self.sets.iter().all(has_majority)
     }
 }

@@ -50,8 +50,12 @@ async fn ask(handle: &RaftHandle, round: usize) -> bool {
     }
     let network = handle.network();
     if let Some(leader) = leader {
-        let voters: Vec<_> =
-            members.voters.iter().copied().filter(|it| *it != me && *it != leader).collect();
+        let voters: Vec<_> = members
+            .voters
+            .iter()
+            .copied()
+            .filter(|voter| *voter != me && *voter != leader)
+            .collect();
         let voter = round.checked_rem(voters.len()).map(|turn| voters[turn]);
         let (led, voted) = tokio::join!(network.ask_membership(me, leader), async {
             match voter {

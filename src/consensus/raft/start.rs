@@ -167,7 +167,9 @@ impl RaftHandle {
         let members: BTreeMap<_, _> =
             voters.into_iter().map(|voter| (voter, EmptyNode::default())).collect();
         match self.raft.initialize(members).await {
-            Ok(()) => self.until_durable().await.map_err(|it| FormError::Stopped(it.to_string())),
+            Ok(()) => {
+                self.until_durable().await.map_err(|error| FormError::Stopped(error.to_string()))
+            }
             Err(RaftError::APIError(
                 InitializeError::NotAllowed(_) | InitializeError::NotInMembers(_),
             )) => Err(FormError::AlreadyFormed),

@@ -41,7 +41,8 @@ impl Log {
         let mut log = Self::formed(2);
         log.ok(Command::RaiseFormat(Format(9)));
         log.ok(Command::Resharding(begin()));
-        let moves = (0..3).map(|it| ShardMove { shard: ShardId(it).side(), from: None, to: OTHER });
+        let moves =
+            (0..3).map(|shard| ShardMove { shard: ShardId(shard).side(), from: None, to: OTHER });
         log.ok(Command::Assign(moves.collect()));
         for shard in log.state.all_shards().map(|(id, _)| id).collect::<Vec<_>>() {
             log.ok(Command::StartSession {

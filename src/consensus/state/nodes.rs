@@ -16,14 +16,14 @@ impl State {
     /// The present period in a node's life.
     #[must_use]
     pub fn life(&self, node: NodeId) -> Option<NodeLoss> {
-        self.nodes.get(&node).map(|it| NodeLoss { node, boot: it.boot, losses: it.losses })
+        self.nodes.get(&node).map(|known| NodeLoss { node, boot: known.boot, losses: known.losses })
     }
 
     /// Whether the node is present, and its loss has not begun.
     #[must_use]
     pub fn may_have_lease(&self, node: NodeId) -> bool {
         let is_present =
-            self.nodes.get(&node).is_some_and(|it| it.presence == NodePresence::Present);
+            self.nodes.get(&node).is_some_and(|node| node.presence == NodePresence::Present);
         is_present && !self.is_losing(node)
     }
 

@@ -83,7 +83,7 @@ pub fn confirm_departure(directory: &Path) -> io::Result<()> {
 /// The error of the file system.
 pub fn meant_to_leave(directory: &Path, cluster: ClusterId, node: NodeId) -> io::Result<bool> {
     let meant = read(&directory.join(data_dir::LEAVING))?;
-    Ok(meant.is_some_and(|it| (it.cluster, it.node) == (Some(cluster), Some(node))))
+    Ok(meant.is_some_and(|marker| (marker.cluster, marker.node) == (Some(cluster), Some(node))))
 }
 
 /// Deletes the note of [`intend_departure`], because the node stays.

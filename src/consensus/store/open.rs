@@ -182,7 +182,7 @@ fn tell_quarantines(path: &Path) {
     if let Some((newest, older)) = all.split_last()
         && !older.is_empty()
     {
-        let mib = older.iter().map(|it| it.bytes).sum::<u64>() >> 20;
+        let mib = older.iter().map(|quarantine| quarantine.bytes).sum::<u64>() >> 20;
         let (newest, older) = (newest.path.display(), older.len());
         warn!(%newest, older, mib, "older quarantined data takes up space; delete it once the cluster is healthy");
     }

@@ -68,7 +68,7 @@ impl Pulse {
     pub(super) fn end(&self) {
         let (mut times, now) = (self.0.lock().unpoisoned(), Instant::now());
         if let Some(took) =
-            times.began.take().map(|began| now - began).filter(|it| *it >= SLOW_FROM)
+            times.began.take().map(|began| now - began).filter(|duration| *duration >= SLOW_FROM)
         {
             times.slow.retain(|(ended, _)| now - *ended < SLOW_KEPT_FOR);
             times.slow.push_back((now, took));

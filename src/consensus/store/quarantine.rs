@@ -38,7 +38,8 @@ impl Tombstone {
     /// Whether the quarantined data may be intact. Up to version 0.1, an interrupted purge was mistaken for a broken
     /// entry.
     pub(super) fn is_doubtful(&self) -> bool {
-        let index = self.damage.strip_prefix("entry ").and_then(|it| it.strip_suffix(" is broken"));
+        let index =
+            self.damage.strip_prefix("entry ").and_then(|rest| rest.strip_suffix(" is broken"));
         index.is_some_and(|index| index.parse::<u64>().is_ok())
     }
 

@@ -72,7 +72,8 @@ impl AsyncUdpSocket for PacketSocket {
         loop {
             let mut ready = ready!(self.socket.poll_read_ready(context))?;
             // An error concerns one earlier packet. Returning it would end the endpoint.
-            if let Ok(Ok(count)) = ready.try_io(|it| self.state.recv(it.into(), buffers, received))
+            if let Ok(Ok(count)) =
+                ready.try_io(|socket| self.state.recv(socket.into(), buffers, received))
             {
                 return Poll::Ready(Ok(count));
             }

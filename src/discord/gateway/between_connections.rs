@@ -127,13 +127,14 @@ impl ShardMemory {
 
     /// The payload of a heartbeat that leaves now.
     pub(super) fn next_heartbeat(&mut self) -> String {
-        let committed =
-            self.follow_committed().filter(|it| !self.names_last_event || it.is_stopping);
+        let committed = self
+            .follow_committed()
+            .filter(|committed| !self.names_last_event || committed.is_stopping);
         let Some(session) = &self.session else { return HEARTBEAT.to_owned() };
         let Heartbeat { named, passed } = self.acknowledged.beat(
             self.sequencer.last(),
-            committed.map(|it| it.checkpoint.sequence),
-            committed.is_none_or(|it| !it.is_stopping),
+            committed.map(|committed| committed.checkpoint.sequence),
+            committed.is_none_or(|committed| !committed.is_stopping),
         );
         let sent = (named > Sequence(0)).then(|| numbering::resumed_after(session, named));
         self.publisher.received.set_named(self.position(named));
@@ -214,7 +215,10 @@ impl ShardMemory {
     }
 
     fn position(&self, sequence: Sequence) -> Checkpoint {
-        Checkpoint { session: self.session.as_ref().map_or(self.number, |it| it.number), sequence }
+        Checkpoint {
+            session: self.session.as_ref().map_or(self.number, |session| session.number),
+            sequence,
+        }
     }
 
     /// Whether the current session has this id.

@@ -79,7 +79,8 @@ impl Bridge {
             let failed = |error| format!("no connection on the loopback interface: {error}");
             let (listener, _) = listening.map_err(failed)?;
             let (twilight, query) = accept(listener, &path).await.map_err(failed)?;
-            let url = Url::parse(&format!("{gateway}/?{query}")).map_err(|it| it.to_string())?;
+            let url =
+                Url::parse(&format!("{gateway}/?{query}")).map_err(|error| error.to_string())?;
             let discord = dial::websocket(&url).await?;
             let (written, sent, received) = Default::default();
             Ok(BridgeEnds { twilight, discord, written, sent, received })

@@ -32,7 +32,8 @@ pub async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Result<(), 
     let read = poll_fn(|cx| link.poll_read(cx, &mut heartbeat));
     let read = timeout(Timers::default().hello, read).await;
     link.close(Duration::ZERO, true, heartbeat).await;
-    let is_hello = |it: Value| it["op"] == 10 && it["d"]["heartbeat_interval"].is_u64();
+    let is_hello =
+        |payload: Value| payload["op"] == 10 && payload["d"]["heartbeat_interval"].is_u64();
     match read.map_err(|_| "connected, but no HELLO came")? {
         SocketRead::Text(json) if serde_json::from_str(&json).is_ok_and(is_hello) => Ok(()),
         SocketRead::NotConnected(cause) => Err(cause),

@@ -47,12 +47,17 @@ impl DiscordClock {
 
     /// How long ago the thing with this id was made, at least. Zero while Discord's time is unknown.
     pub fn age(&self, id: u64, now: Instant) -> Duration {
-        self.reading().map_or(Duration::ZERO, |it| it.time_at(now).since(Self::made_at(id)))
+        self.reading()
+            .map_or(Duration::ZERO, |reading| reading.time_at(now).since(Self::made_at(id)))
     }
 
     /// How much older than its [`Self::age`] a thing may be.
     pub fn error(&self) -> Duration {
-        if self.reading().is_some_and(|it| it.is_exact) { Duration::ZERO } else { DATE_STEP }
+        if self.reading().is_some_and(|reading| reading.is_exact) {
+            Duration::ZERO
+        } else {
+            DATE_STEP
+        }
     }
 
     /// Whether the thing with this id was certainly made within the last `time`.
@@ -62,7 +67,7 @@ impl DiscordClock {
 
     /// Discord's time. Until Discord has shown it, this is the machine's.
     pub fn now(&self) -> UnixMillis {
-        self.reading().map_or_else(UnixMillis::now, |it| it.time_at(Instant::now()))
+        self.reading().map_or_else(UnixMillis::now, |reading| reading.time_at(Instant::now()))
     }
 
     /// Learns from an interaction that has waited in the cluster, or that Discord has replayed.
@@ -81,10 +86,13 @@ impl DiscordClock {
 
     /// Learns from a successful answer. Others may come from a proxy, with a clock of its own.
     pub fn observe_answer(&self, headers: &HeaderMap, now: Instant) {
-        let date = headers.get(DATE).and_then(|it| it.to_str().ok()).and_then(http_date);
+        let date = headers.get(DATE).and_then(|header| header.to_str().ok()).and_then(http_date);
         let Some(time) = date else { return };
         // An answer is never replayed. So a clock that is far ahead of it has been misled, and starts anew.
-        self.0.lock().unpoisoned().take_if(|it| it.time_at(now) > time.plus(3 * DATE_STEP));
+        self.0
+            .lock()
+            .unpoisoned()
+            .take_if(|reading| reading.time_at(now) > time.plus(3 * DATE_STEP));
         self.advance(ClockReading { time, at: now, is_exact: false });
     }
 

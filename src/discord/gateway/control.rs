@@ -187,8 +187,9 @@ impl Commands {
 
     /// When the last command was sent, or `now` if some are waiting.
     pub fn last_used(&self, now: Instant) -> Option<Instant> {
-        let is_waiting =
-            [&self.sender, &self.requests].iter().any(|it| it.capacity() < it.max_capacity());
+        let is_waiting = [&self.sender, &self.requests]
+            .iter()
+            .any(|sender| sender.capacity() < sender.max_capacity());
         if is_waiting { Some(now) } else { *self.shared.last_sent.lock().unpoisoned() }
     }
 }

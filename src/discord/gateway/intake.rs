@@ -177,7 +177,7 @@ impl GatewayConnection<'_> {
             return self.offer(sequence, name, json, None);
         }
         metrics::counter!("apolo_gateway_identifies_total", "outcome" => "accepted").increment(1);
-        let guilds = guilds.map_or(0, |it| u32::try_from(it.len()).unwrap_or(u32::MAX));
+        let guilds = guilds.map_or(0, |guilds| u32::try_from(guilds.len()).unwrap_or(u32::MAX));
         self.awaits_replay = false;
         // Without a URL of its own, the session is resumed at the main URL.
         self.core.start_session(&session_id, &resume_gateway_url.unwrap_or_default(), sent, guilds);

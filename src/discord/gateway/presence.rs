@@ -41,7 +41,7 @@ mod tests {
     fn a_reset_is_sent_only_if_the_session_may_have_another_presence() {
         let commands =
             [RESET, r#"{"op":4,"d":{}}"#, RESET, r#"{"op":3,"d":{"status":"dnd"}}"#, RESET];
-        let sent = |mut presence: SessionPresence| commands.map(|it| presence.admits(it));
+        let sent = |mut presence: SessionPresence| commands.map(|command| presence.admits(command));
 
         assert_eq!(sent(SessionPresence::identified(false)), [false, true, false, true, true]);
         assert_eq!(sent(SessionPresence::identified(true)), [true; 5]);

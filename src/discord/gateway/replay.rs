@@ -160,7 +160,7 @@ impl Acknowledged {
         let buffer = self.buffer();
         let limit =
             if is_asked { buffer.quarter().min(MANY_EVENTS) } else { buffer.three_quarters() };
-        let kept_from = checkpoint.map_or(last, |it| it.min(last)).max(self.named);
+        let kept_from = checkpoint.map_or(last, |checkpoint| checkpoint.min(last)).max(self.named);
         let is_stuck = last.0.saturating_sub(kept_from.0) >= limit;
         let passes = is_stuck && may_pass && !is_planted(PlantedFault::UnpassedCheckpoint);
         self.named = if passes || is_planted(PlantedFault::NamedLastEvent) {

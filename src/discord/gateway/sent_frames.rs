@@ -112,7 +112,8 @@ mod tests {
                 pass_on(&mut waiting, &mut sent, &mut || numbers.next().unwrap().to_owned());
             }
 
-            let expected = messages(numbered[0], numbered[1]).map(|it| it.as_payload().to_vec());
+            let expected =
+                messages(numbered[0], numbered[1]).map(|message| message.as_payload().to_vec());
             assert!(waiting.is_empty() && read(&sent).await == expected, "parts of {part}");
         }
     }

@@ -165,7 +165,7 @@ mod tests {
         let tenths = [10, 40, 100, 350, 660, 5_000].map(|rate| {
             let (mut watch, last) = at_rate(rate);
             let silence = until(&mut watch, GiveUp).map(|at| (at - last).as_secs_f64());
-            (silence.map(|it| (it * 10.0).round() as u32), watch.is_urgent())
+            (silence.map(|seconds| (seconds * 10.0).round() as u32), watch.is_urgent())
         });
 
         let busy = [(Some(175), false), (Some(50), true), (Some(27), true), (Some(27), true)];
@@ -229,6 +229,6 @@ mod tests {
 
         let verdicts = (1..100).map(|nth| watch.end_step(now + nth * STEP_MIN, false));
 
-        assert!(Vec::from_iter(verdicts).iter().all(|it| *it == Wait));
+        assert!(Vec::from_iter(verdicts).iter().all(|verdict| *verdict == Wait));
     }
 }

@@ -78,10 +78,11 @@ impl TwinLink {
         cx: &mut Context<'_>,
         heartbeat: NextHeartbeat<'_>,
     ) {
-        if self.heartbeats.as_mut().is_some_and(|it| it.poll_tick(cx).is_ready()) {
+        if self.heartbeats.as_mut().is_some_and(|interval| interval.poll_tick(cx).is_ready()) {
             self.send_payload(HEARTBEAT, &Value::Null);
         }
-        if let Some(Poll::Ready(answer)) = self.permission.as_mut().map(|it| Pin::new(it).poll(cx))
+        if let Some(Poll::Ready(answer)) =
+            self.permission.as_mut().map(|permission| Pin::new(permission).poll(cx))
         {
             // If the gate has dropped its sender, twilight asks again.
             self.permission = answer.is_err().then(|| ask_gate(shard));

@@ -219,8 +219,8 @@ impl GuildCopy {
         let Some(open) = self.open.as_mut().filter(|open| !open.is_over) else {
             return pending().await;
         };
-        let is_far_behind =
-            written.is_some_and(|it| open.taken.0.saturating_sub(it.0) >= open.unwritten_max);
+        let is_far_behind = written
+            .is_some_and(|written| open.taken.0.saturating_sub(written.0) >= open.unwritten_max);
         tokio::select! {
             biased;
             changed = open.written.changed() => open.is_over = changed.is_err(),

@@ -101,7 +101,9 @@ impl ShardCopy {
         let listed = surveyed.list("members").map(std::mem::take).unwrap_or_default();
         let is_listed = |data: &str| {
             let user = field(data, "user").and_then(|user| field(user, "id"));
-            user.is_some_and(|user| listed.iter().any(|it| it.has_at(&["user", "id"], user)))
+            user.is_some_and(|user| {
+                listed.iter().any(|member| member.has_at(&["user", "id"], user))
+            })
         };
         self.file.flush()?;
         let mut joined = 0;

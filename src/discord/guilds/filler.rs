@@ -34,7 +34,8 @@ impl GuildFiller {
         match name {
             "READY" => {
                 let named = field(data, "guilds").and_then(elements).unwrap_or_default();
-                self.missing = Some(named.into_iter().filter_map(|it| id(it, "id")).collect());
+                self.missing =
+                    Some(named.into_iter().filter_map(|guild| id(guild, "id")).collect());
                 self.push(Fill::Ready(payload));
             }
             "GUILD_CREATE" | "GUILD_DELETE" => {

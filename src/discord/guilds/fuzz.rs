@@ -49,7 +49,8 @@ fn compare(json: &str, value: &Value) {
         compare(element, &value[nth]);
     }
     let Some(fields) = value.as_object() else { return assert_eq!(&parsed(json), value) };
-    let is_plain = |name: &&String| name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+    let is_plain =
+        |name: &&String| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let (mut node, mut expected) = (JsonNode::Raw(json), fields.clone());
     for name in fields.keys().filter(is_plain) {
         compare(field(json, name).expect("the field is there"), &fields[name]);

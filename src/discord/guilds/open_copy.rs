@@ -299,7 +299,7 @@ impl OpenCopy {
     ) -> io::Result<Option<String>> {
         let Some(copy) = &mut self.copy else { return Ok(None) };
         let guild =
-            copy.guild_with(id, before, |it| self.volatile.set_last_messages(id, before, it));
+            copy.guild_with(id, before, |guild| self.volatile.set_last_messages(id, before, guild));
         let Some(guild) = guild? else { return Ok(None) };
         if id == READY {
             return Ok(Some(VolatileParts::without_own_presence(guild)));
@@ -377,8 +377,8 @@ impl OpenCopy {
         copy.mend()?;
         let flushed = copy.flush()?;
         let (now, committed) = (Instant::now(), copy.checkpoint());
-        self.arrival = self.arrival.filter(|it| it.delays_checkpoint(now, flushed));
-        let mut sequence = self.arrival.map_or(flushed, |it| flushed.min(it.position));
+        self.arrival = self.arrival.filter(|arrival| arrival.delays_checkpoint(now, flushed));
+        let mut sequence = self.arrival.map_or(flushed, |arrival| flushed.min(arrival.position));
         if let Some(follower) = &mut self.follower {
             if follower.send_position(now, flushed, committed) {
                 sequence = follower.allows(now, sequence);

@@ -101,13 +101,14 @@ impl VolatileParts {
     }
 
     fn put(&mut self, key: (GuildId, u64), presence: Option<&str>) {
-        let old = match presence.filter(|it| field(it, "status") != Some(r#""offline""#)) {
-            Some(presence) => {
-                self.presence_bytes += presence.len() + PRESENCE_OVERHEAD;
-                self.presences.insert(key, presence.into())
-            }
-            None => self.presences.remove(&key),
-        };
+        let old =
+            match presence.filter(|presence| field(presence, "status") != Some(r#""offline""#)) {
+                Some(presence) => {
+                    self.presence_bytes += presence.len() + PRESENCE_OVERHEAD;
+                    self.presences.insert(key, presence.into())
+                }
+                None => self.presences.remove(&key),
+            };
         self.presence_bytes -= old.map_or(0, |old| old.len() + PRESENCE_OVERHEAD);
     }
 
@@ -152,7 +153,9 @@ impl VolatileParts {
             for channel in guild.list(list).into_iter().flatten() {
                 let Some(id) = number(channel.at(&["id"])) else { continue };
                 let Ok(at) = known.binary_search_by_key(&id, |(id, _)| *id) else { continue };
-                let stored = channel.member("last_message_id").and_then(|it| number(it.at(&[])));
+                let stored = channel
+                    .member("last_message_id")
+                    .and_then(|message_id| number(message_id.at(&[])));
                 if Some(known[at].1) > stored {
                     channel.set("last_message_id", JsonNode::Made(quoted(known[at].1)));
                 }
@@ -166,7 +169,7 @@ impl VolatileParts {
         let Some(members) = members.and_then(elements) else { return guild.to_owned() };
         let own_in = |data| {
             let presences = elements(field(data, "presences")?)?;
-            presences.into_iter().find(|it| user_of(it) == Some(own)).map(JsonNode::Raw)
+            presences.into_iter().find(|presence| user_of(presence) == Some(own)).map(JsonNode::Raw)
         };
         let known = members.iter().filter_map(|member| user_of(member)).filter(|user| *user != own);
         let known = known.filter_map(|user| self.presences.get(&(id, user)));

@@ -35,17 +35,18 @@ pub struct Cause {
 #[must_use]
 pub fn causes(view: &StatusView) -> Vec<Cause> {
     let (warnings, all) = (warnings(view), all_troubles(view));
-    let mut roots: Vec<_> = all.iter().filter(|it| !it.follows_from(&all, &view.paths)).collect();
-    roots.sort_by_key(|it| (Reverse(it.level as u8), it.kind().urgency()));
-    let copies = view.gateway.as_ref().and_then(|it| it.copies.as_ref());
-    let mut error = copies.and_then(|it| it.last_error.clone());
+    let mut roots: Vec<_> =
+        all.iter().filter(|trouble| !trouble.follows_from(&all, &view.paths)).collect();
+    roots.sort_by_key(|trouble| (Reverse(trouble.level as u8), trouble.kind().urgency()));
+    let copies = view.gateway.as_ref().and_then(|gateway| gateway.copies.as_ref());
+    let mut error = copies.and_then(|copies| copies.last_error.clone());
     let mut causes = Vec::new();
     while let Some(&first) = roots.first() {
         let shared = first.shared_by("", &view.paths);
         let alike = roots.extract_if(.., |other| {
             *other == first || shared.is_some() && other.shared_by("", &view.paths) == shared
         });
-        let mut nodes: Vec<_> = alike.filter_map(|it| it.node.clone()).collect();
+        let mut nodes: Vec<_> = alike.filter_map(|trouble| trouble.node.clone()).collect();
         nodes.sort();
         let names = list_names(nodes.iter().map(String::as_str));
         let of_all = if nodes.len() > 1 { first.shared_by(&names, &view.paths) } else { None };
@@ -55,7 +56,7 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
             text: of_all.as_ref().unwrap_or(first).text.clone(),
             nodes,
             error: if first.kind().rules().shows_error { error.take() } else { None },
-            step: first.step(copies.and_then(|it| it.crash_loop.as_ref())),
+            step: first.step(copies.and_then(|copies| copies.crash_loop.as_ref())),
             is_warning: warnings.contains(first),
         };
         if first.kind() == TroubleKind::BotCrashes {
@@ -63,7 +64,7 @@ pub fn causes(view: &StatusView) -> Vec<Cause> {
         }
         causes.push(cause);
     }
-    let worst = all.iter().map(|it| it.level).max_by_key(|it| *it as u8);
+    let worst = all.iter().map(|trouble| trouble.level).max_by_key(|level| *level as u8);
     if let Some((first, worst)) = causes.first_mut().zip(worst) {
         first.level = worst;
     }
@@ -79,8 +80,8 @@ pub fn effects(view: &StatusView) -> Vec<Trouble> {
 
 /// The warnings, the failing conditions and the missing shards, whether or not they are causes.
 pub(super) fn all_troubles(view: &StatusView) -> Vec<Trouble> {
-    let failing = readiness(view).conditions.into_iter().filter(|it| !it.holds);
-    let failing = failing.map(|it| of_condition(it, view));
+    let failing = readiness(view).conditions.into_iter().filter(|condition| !condition.holds);
+    let failing = failing.map(|condition| of_condition(condition, view));
     warnings(view).into_iter().chain(failing).chain(of_shards(view)).collect()
 }
 
@@ -129,11 +130,11 @@ fn of_condition(condition: ReadinessCondition, view: &StatusView) -> Trouble {
 }
 
 fn of_shards(view: &StatusView) -> Option<Trouble> {
-    let health = view.health.filter(|it| it.ready_shards < it.total_shards)?;
+    let health = view.health.filter(|health| health.ready_shards < health.total_shards)?;
     let (missing, total) = (health.total_shards - health.ready_shards, health.total_shards);
     // The shards of a new cluster wait until the bot has named its intents.
     let is_idle = |phase| matches!(phase, ShardPhase::Unassigned | ShardPhase::Elsewhere);
-    let is_new = view.shards.iter().all(|it| is_idle(it.phase) && it.session.is_none());
+    let is_new = view.shards.iter().all(|shard| is_idle(shard.phase) && shard.session.is_none());
     Some(Diagnosis::ShardsDown { missing, total, is_new, level: health.status }.trouble())
 }
 
@@ -147,13 +148,13 @@ mod tests {
     use apolo_base::model::{DiskSpace, WrongClock};
 
     fn trouble(kind: &str, node: &str, level: HealthStatus, text: &str) -> Trouble {
-        let node = Some(node.to_owned()).filter(|it| !it.is_empty());
+        let node = Some(node.to_owned()).filter(|name| !name.is_empty());
         Trouble { kind: kind.to_owned(), node, level, text: text.to_owned(), why: None }
     }
 
     fn texts(troubles: &[Trouble]) -> Vec<String> {
         let view = StatusView { troubles: troubles.to_vec(), ..sample_view(1) };
-        causes(&view).into_iter().map(|it| it.text).collect()
+        causes(&view).into_iter().map(|cause| cause.text).collect()
     }
 
     #[test]
@@ -255,7 +256,7 @@ mod tests {
         ];
         let view = StatusView { troubles, ..sample_view(1) }.with_paths(vec![link("c"), link("b")]);
 
-        let texts: Vec<_> = causes(&view).into_iter().map(|it| it.text).collect();
+        let texts: Vec<_> = causes(&view).into_iter().map(|cause| cause.text).collect();
 
         assert_eq!(texts, ["no bot", "c is lost", &link("b").to_string()]);
     }

@@ -13,8 +13,10 @@ const RECOVERS_WITHIN_MS: u64 = 30_000;
 /// The word with which `apolo status` begins. Unlike [`StatusView::verdict`], it counts the node's failing conditions.
 #[must_use]
 pub fn overall_verdict(view: &StatusView) -> HealthStatus {
-    let levels = all_troubles(view).into_iter().map(|it| it.level);
-    levels.fold(view.verdict(), |worst, level| std::cmp::max_by_key(worst, level, |it| *it as u8))
+    let levels = all_troubles(view).into_iter().map(|trouble| trouble.level);
+    levels.fold(view.verdict(), |worst, level| {
+        std::cmp::max_by_key(worst, level, |level| *level as u8)
+    })
 }
 
 /// Fails while the verdict is critical, with the worst cause.
@@ -32,17 +34,17 @@ pub fn bot_readiness(view: &StatusView) -> Readiness {
 
 /// Whether the status shows only what every deploy or failover shows for some seconds.
 fn is_recovering(view: &StatusView) -> bool {
-    let copies = view.gateway.as_ref().and_then(|it| it.copies.as_ref());
+    let copies = view.gateway.as_ref().and_then(|gateway| gateway.copies.as_ref());
     let is_starting = copies.map_or_else(
         || view.has_trouble(TroubleKind::Lost),
-        |it| it.rows.iter().all(|row| row.status != CopyStatus::Crashed),
+        |copies| copies.rows.iter().all(|row| row.status != CopyStatus::Crashed),
     );
     view.unserved_ms.is_some_and(|ms| ms < RECOVERS_WITHIN_MS)
-        && all_troubles(view).iter().all(|it| match it.kind() {
+        && all_troubles(view).iter().all(|trouble| match trouble.kind() {
             TroubleKind::ShardsDown => true,
             TroubleKind::NoBot => is_starting,
             TroubleKind::BotCrashes => false,
-            _ => it.level != Critical,
+            _ => trouble.level != Critical,
         })
 }
 

@@ -101,7 +101,8 @@ impl CommandsView {
             return None;
         }
         let share = self.share()?;
-        let usual = self.usual_per_mille.map(|it| format!(" (usually {})", percent(it)));
+        let usual =
+            self.usual_per_mille.map(|per_mille| format!(" (usually {})", percent(per_mille)));
         Some(format!(
             "only {share} of the last minute's commands were answered in time{}: {}",
             usual.unwrap_or_default(),

@@ -29,7 +29,8 @@ impl<'a> ConsumerWait<'a> {
     /// problem as long as no other event waits.
     pub(super) fn of(view: &'a StatusView) -> Option<Self> {
         let (consumers, events) = (view.consumers.as_ref()?, events_behind(view));
-        let mut connected = consumers.groups.iter().filter(|it| it.required && it.consumers > 0);
+        let mut connected =
+            consumers.groups.iter().filter(|group| group.required && group.consumers > 0);
         let stalled = connected.find_map(|group| {
             let lasted = Duration::from_millis(group.stalled_ms?);
             let is_stalled = events > 1 && lasted >= UNACKNOWLEDGED_FOR;
@@ -89,7 +90,7 @@ pub(super) fn consumers(view: &StatusView) -> Option<ReadinessCondition> {
     let (consumers, wait) = (view.consumers.as_ref()?, ConsumerWait::of(view));
     Some(condition("consumers", wait.is_none(), || match &wait {
         Some(wait) => wait.describe(consumers),
-        None => connected(consumers, view.gateway.as_ref().is_some_and(|it| it.serving)),
+        None => connected(consumers, view.gateway.as_ref().is_some_and(|gateway| gateway.serving)),
     }))
 }
 

@@ -143,9 +143,10 @@ pub enum CopyStatus {
 pub(crate) fn copy_readiness(view: &StatusView) -> Readiness {
     // Without a lease, the node does not learn that its copy has been replaced.
     let mut conditions = of_the_node(view);
-    conditions.retain(|it| matches!(it.name.as_str(), "lease" | "draining"));
-    let mut rows = view.gateway.iter().flat_map(|it| &it.copies).flat_map(|it| &it.rows);
-    let has_copy = rows.any(|it| it.node == view.node.name && it.status == CopyStatus::Ready);
+    conditions.retain(|condition| matches!(condition.name.as_str(), "lease" | "draining"));
+    let mut rows =
+        view.gateway.iter().flat_map(|gateway| &gateway.copies).flat_map(|copies| &copies.rows);
+    let has_copy = rows.any(|row| row.node == view.node.name && row.status == CopyStatus::Ready);
     let count = if has_copy { "a" } else { "no" };
     conditions
         .push(condition("copy", has_copy, || format!("{count} copy of the bot is ready here")));
@@ -156,9 +157,10 @@ pub(crate) fn copy_readiness(view: &StatusView) -> Readiness {
 /// Decides whether a rolling update may go on to the next node.
 pub(crate) fn update_readiness(view: &StatusView) -> Readiness {
     let mut readiness = gateway_readiness(view);
-    let obstacle = view.gateway.as_ref().and_then(|it| it.copies.as_ref()?.update_obstacle.clone());
+    let obstacle =
+        view.gateway.as_ref().and_then(|gateway| gateway.copies.as_ref()?.update_obstacle.clone());
     readiness.ready &= obstacle.is_none();
-    readiness.conditions.extend(obstacle.map(|it| condition("release", false, || it)));
+    readiness.conditions.extend(obstacle.map(|obstacle| condition("release", false, || obstacle)));
     readiness
 }
 
@@ -187,7 +189,7 @@ impl CopiesView {
         });
         // After a change of the token, the code is probably not at fault.
         let blames_code =
-            self.token_changed_on.is_empty() && self.rows.iter().any(|it| it.outdated);
+            self.token_changed_on.is_empty() && self.rows.iter().any(|row| row.outdated);
         let failure = if blames_code { self.deploy_failure.as_ref() } else { None };
         let mut usages = self.rows.iter().filter_map(|row| row.usage.as_ref());
         let failure = failure.or_else(|| usages.find_map(|usage| usage.deploy_failure.as_ref()));

@@ -176,13 +176,13 @@ impl GatewayView {
             || !self.bypassed_by.is_empty()
             || self.backlog.is_behind()
             || self.bot_shards.iter().any(|row| self.loads_late(row))
-            || self.copies.iter().flat_map(|it| &it.rows).any(|row| row.crash().is_some())
+            || self.copies.iter().flat_map(|copies| &copies.rows).any(|row| row.crash().is_some())
     }
 
     /// Whether a process still lacks guilds, although events have long waited. A shard's move hides their age, so any
     /// wait counts while the bot lacks a ready copy.
     pub(super) fn loads_late(&self, row: &BotShardRow) -> bool {
-        let lacks_copy = self.copies.as_ref().is_some_and(|it| it.ready < it.wanted);
+        let lacks_copy = self.copies.as_ref().is_some_and(|copies| copies.ready < copies.wanted);
         let late_from_ms = if lacks_copy { 0 } else { LOADS_LATE_FROM_MS };
         row.status == BotShardStatus::Loading && row.backlog.oldest_ms >= Some(late_from_ms)
     }

@@ -60,9 +60,9 @@ impl StatusView {
     /// The output that says why the bot does not run, if it has crashed.
     pub fn crashed_output(&self) -> Option<LogsRequest> {
         let rows = &self.gateway.as_ref()?.copies.as_ref()?.rows;
-        let crashed = rows.iter().find(|it| it.status == CopyStatus::Crashed);
-        let unready = rows.iter().find(|it| it.status != CopyStatus::Ready);
-        let bot_shard = crashed.or(unready).and_then(|it| it.bot_shard);
+        let crashed = rows.iter().find(|row| row.status == CopyStatus::Crashed);
+        let unready = rows.iter().find(|row| row.status != CopyStatus::Ready);
+        let bot_shard = crashed.or(unready).and_then(|row| row.bot_shard);
         let has_crashed = crashed.is_some() || self.has_trouble(TroubleKind::BotCrashes);
         has_crashed.then(|| LogsRequest { after: String::new(), bot_shard })
     }
@@ -77,19 +77,19 @@ impl LogsView {
     /// The line that most likely says why the bot has crashed. The newest process may be the next one, so the one before it
     /// counts too.
     pub fn error_line(&self) -> Option<String> {
-        let lines = || self.lines.iter().rev().filter(|it| !it.text.trim().is_empty());
+        let lines = || self.lines.iter().rev().filter(|line| !line.text.trim().is_empty());
         let newest = lines().next()?;
         let is_same =
             |one: &LogLine, other: &LogLine| one.pid == other.pid && one.node == other.node;
-        let before = lines().find(|it| !is_same(it, newest)).unwrap_or(newest);
-        let ends = [newest, before].map(|last| lines().filter(move |it| is_same(it, last)));
-        let mut searched = ends.into_iter().flat_map(|it| it.take(ERROR_LINES_MAX));
-        let text = searched.find(|it| it.is_error()).map_or_else(
+        let before = lines().find(|line| !is_same(line, newest)).unwrap_or(newest);
+        let ends = [newest, before].map(|last| lines().filter(move |line| is_same(line, last)));
+        let mut searched = ends.into_iter().flat_map(|lines| lines.take(ERROR_LINES_MAX));
+        let text = searched.find(|line| line.is_error()).map_or_else(
             || {
                 let longer = if before.number > newest.number { before } else { newest };
                 format!("last output: {}", longer.text.trim())
             },
-            |it| it.text.clone(),
+            |line| line.text.clone(),
         );
         Some(text)
     }

@@ -64,9 +64,9 @@ pub(super) fn warnings(view: &StatusView) -> Vec<Trouble> {
 
 /// A wrong clock is only a note, unless it explains why its node is cut off.
 fn of_clock(clock: &WrongClock, view: &StatusView) -> Trouble {
-    let is_absent = |it: &Trouble| {
-        matches!(it.kind(), TroubleKind::Lost | TroubleKind::Silent)
-            && it.node.as_ref() == Some(&clock.node)
+    let is_absent = |trouble: &Trouble| {
+        matches!(trouble.kind(), TroubleKind::Lost | TroubleKind::Silent)
+            && trouble.node.as_ref() == Some(&clock.node)
     };
     let is_cut_off = view.is_alone() || view.troubles.iter().any(is_absent);
     if is_cut_off && Duration::from_millis(clock.ahead_ms.unsigned_abs()) >= CLOCK_REFUSED_MIN {
@@ -111,7 +111,8 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<Trouble> {
 fn dropped(gateway: &GatewayView, bot_shards: &str) -> Option<String> {
     let events = gateway.backlog.dropped;
     let last = gateway.last_drop.as_ref()?;
-    let ago = roughly(Some(Duration::from_millis(last.ago_ms)).filter(|it| *it < DROP_SHOWN_FOR)?);
+    let ago =
+        roughly(Some(Duration::from_millis(last.ago_ms)).filter(|age| *age < DROP_SHOWN_FOR)?);
     let what = match events {
         1 => format!("an event of {bot_shards} was dropped"),
         _ => format!(
@@ -136,7 +137,8 @@ fn format_not_raised(view: &StatusView) -> Option<Trouble> {
     let newest =
         view.nodes.iter().filter_map(allows).max().filter(|newest| *newest > view.format)?;
     let names = |lost| {
-        let behind = view.nodes.iter().filter(|node| allows(node).is_none_or(|it| it < newest));
+        let behind =
+            view.nodes.iter().filter(|node| allows(node).is_none_or(|format| format < newest));
         behind.filter(move |node| node.lost == lost).map(|node| node.name.as_str())
     };
     let old: Vec<_> = names(false).collect();
@@ -216,7 +218,9 @@ mod tests {
         let after = |hours: u64| {
             let last_drop =
                 Some(LastDrop { ago_ms: hours * 3_600_000, reason: "it hung".to_owned() });
-            of_the_gateway(&GatewayView { last_drop, ..gateway.clone() }).pop().map(|it| it.text)
+            of_the_gateway(&GatewayView { last_drop, ..gateway.clone() })
+                .pop()
+                .map(|trouble| trouble.text)
         };
 
         assert_eq!(

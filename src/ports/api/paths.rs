@@ -111,7 +111,9 @@ mod tests {
                 vec![PathProblem { kind, node, peer: None, round_trip_ms: None, others_reach }];
             let view = sample_view(1).with_paths(paths);
             assert_eq!(view.verdict(), HealthStatus::Degraded);
-            assert!(readiness(&view).notes.iter().any(|it| it.contains("cannot reach Discord")));
+            assert!(
+                readiness(&view).notes.iter().any(|note| note.contains("cannot reach Discord"))
+            );
             gateway_readiness(&view).ready
         };
 

@@ -59,7 +59,11 @@ pub fn readiness(view: &StatusView) -> Readiness {
     conditions.extend(view.disk.map(disk));
     conditions.extend(consumers(view));
     let ready = conditions.iter().all(|condition| condition.holds);
-    Readiness { ready, conditions, notes: warnings(view).into_iter().map(|it| it.text).collect() }
+    Readiness {
+        ready,
+        conditions,
+        notes: warnings(view).into_iter().map(|warning| warning.text).collect(),
+    }
 }
 
 /// Decides whether a load balancer should send the bot's processes to this node.
@@ -70,9 +74,10 @@ pub fn gateway_readiness(view: &StatusView) -> Readiness {
     let mut conditions = of_the_node(view);
     conditions.extend(view.disk.map(disk));
     // If no node reaches the API, another entry node would do no better.
-    let own = view.paths.iter().filter(|it| it.node == view.node.name && it.others_reach);
-    let no_api = own.filter(|it| it.kind == PathProblemKind::NoApi);
-    conditions.extend(no_api.map(|it| condition("discord", false, || it.to_string())));
+    let own =
+        view.paths.iter().filter(|problem| problem.node == view.node.name && problem.others_reach);
+    let no_api = own.filter(|problem| problem.kind == PathProblemKind::NoApi);
+    conditions.extend(no_api.map(|problem| condition("discord", false, || problem.to_string())));
     // The bot's REST requests take the same route, and need no disk.
     for condition in &mut conditions {
         condition.holds |= match condition.name.as_str() {
@@ -176,8 +181,9 @@ fn shards(view: &StatusView) -> ReadinessCondition {
             return failing.join("; ");
         }
         let mut words = format!("{} here", own().count());
-        let excused =
-            |row: &&ShardRow| ShardTrouble::of(row).is_some_and(|it| it.may_be_discords(row));
+        let excused = |row: &&ShardRow| {
+            ShardTrouble::of(row).is_some_and(|trouble| trouble.may_be_discords(row))
+        };
         if out && let Some(list) = list(own().filter(excused)) {
             words.push_str(&format!(
                 "; most shards of the other nodes are not connected either, so Discord or the network to it is down; \
@@ -431,7 +437,7 @@ mod tests {
         for view in [&mut empty, &mut member, &mut alone] {
             view.lacks = Some("not connected: apolo-1".to_owned());
         }
-        let hints = |view| failing(view).iter().filter(|it| it.contains("apolo-1")).count();
+        let hints = |view| failing(view).iter().filter(|detail| detail.contains("apolo-1")).count();
 
         assert_eq!([hints(&empty), hints(&member), hints(&alone)], [0, 1, 1]);
     }

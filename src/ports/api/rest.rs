@@ -90,7 +90,9 @@ impl RestView {
     pub(crate) fn sort(&mut self) {
         self.alone.sort_unstable();
         self.banned.sort_unstable();
-        let weight = |it: &RestRouteRow| (it.recently_invalid, it.recently_refused, it.requests());
+        let weight = |route: &RestRouteRow| {
+            (route.recently_invalid, route.recently_refused, route.requests())
+        };
         self.routes.sort_by_key(|row| Reverse(weight(row)));
     }
 
@@ -101,7 +103,7 @@ impl RestView {
 
     /// The warnings for the operator.
     pub fn notes(&self) -> Vec<String> {
-        self.warnings().into_iter().map(|it| it.text).collect()
+        self.warnings().into_iter().map(|warning| warning.text).collect()
     }
 
     pub(super) fn warnings(&self) -> Vec<Trouble> {
@@ -134,12 +136,12 @@ impl RestRouteRow {
     /// The number of requests, forwarded or refused.
     #[must_use]
     pub fn requests(&self) -> u64 {
-        self.refused + self.statuses.iter().map(|it| it.count).sum::<u64>()
+        self.refused + self.statuses.iter().map(|answer| answer.count).sum::<u64>()
     }
 
     fn include(&mut self, other: &Self) {
         for theirs in &other.statuses {
-            match self.statuses.binary_search_by_key(&theirs.status, |it| it.status) {
+            match self.statuses.binary_search_by_key(&theirs.status, |answer| answer.status) {
                 Ok(nth) => self.statuses[nth].count += theirs.count,
                 Err(nth) => self.statuses.insert(nth, *theirs),
             }
@@ -166,7 +168,7 @@ mod tests {
         view.include(&other);
 
         let statuses = view.routes.iter().flat_map(|row| &row.statuses);
-        let statuses: Vec<_> = statuses.map(|it| (it.status, it.count)).collect();
+        let statuses: Vec<_> = statuses.map(|answer| (answer.status, answer.count)).collect();
         assert_eq!(statuses, [(403, 12_000), (200, 6_000), (404, 6_000)]);
         assert_eq!(view.invalid, 6_000);
     }

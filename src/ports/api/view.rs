@@ -205,8 +205,9 @@ impl StatusView {
     pub(super) fn stall(&self, span: Duration) -> Option<String> {
         let lasts = |ms: u64| Some(Duration::from_millis(ms)).filter(|taken| *taken >= span);
         let disk = self.write_under_way_ms.and_then(lasts);
-        let disk =
-            disk.map(|it| format!("the disk has not answered a write for {} s", it.as_secs()));
+        let disk = disk.map(|duration| {
+            format!("the disk has not answered a write for {} s", duration.as_secs())
+        });
         disk.or_else(|| {
             let silent = lasts(self.silent_ms)?;
             Some(format!("the node's own loops have not run for {} s", silent.as_secs()))

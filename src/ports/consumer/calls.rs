@@ -213,7 +213,8 @@ impl Calls {
     /// handle.
     fn least_busy(&self, among: &BTreeSet<ConsumerId>) -> Option<ConsumerId> {
         let known = self.known();
-        let owes = |id: &ConsumerId| known.pending.values().filter(|it| it.consumer == *id).count();
+        let owes =
+            |id: &ConsumerId| known.pending.values().filter(|call| call.consumer == *id).count();
         among.iter().copied().min_by_key(owes)
     }
 

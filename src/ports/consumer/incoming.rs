@@ -350,7 +350,8 @@ impl<'a> IncomingFrame<'a> {
                 }
             }
         };
-        let bytes = [self.jobs, self.writes].into_iter().flatten().map(|it| it.get().len()).sum();
+        let bytes =
+            [self.jobs, self.writes].into_iter().flatten().map(|json| json.get().len()).sum();
         Ok(ConsumerRequest::Finish { finished: FinishedJob { job, run, end }, bytes })
     }
 
@@ -433,7 +434,7 @@ fn words(error: &RawValue) -> String {
     let mut said = match serde_json::from_str::<Bytes>(json) {
         Ok(text) if json.starts_with('"') => String::from_utf8_lossy(&text).into_owned(),
         _ => serde_json::from_str::<Value>(json)
-            .map_or_else(|_| json.to_owned(), |it| it.to_string()),
+            .map_or_else(|_| json.to_owned(), |value| value.to_string()),
     };
     said.truncate(said.floor_char_boundary(ERROR_BYTES_MAX));
     said
@@ -491,7 +492,8 @@ impl<'de> Deserialize<'de> for MessageTarget {
 pub fn fuzz(text: &str) {
     match ConsumerCall::read(text).and_then(|call| call.ask) {
         Ok(ConsumerRequest::Kv { namespace, ask, .. }) => {
-            let _ = KvOperation::try_from(KvRequest { namespace, ask }).map(|it| it.check());
+            let _ = KvOperation::try_from(KvRequest { namespace, ask })
+                .map(|operation| operation.check());
         }
         Ok(ConsumerRequest::Jobs { request: JobsRequest::Add { jobs, .. }, .. }) => {
             let jobs = jobs.into_iter().filter_map(|job| NewJob::try_from(job).ok()).collect();

@@ -152,7 +152,9 @@ fn every_group_gets_an_event_and_one_consumer_of_each() {
     let had = |pool: &mut Pool, id| pool.acknowledge(id, number, None, now()).is_some();
     assert!(had(&mut pool, one) ^ had(&mut pool, two));
     assert_eq!(event.settled(), Some(OfferOutcome::Handled(Ok(()))), "nothing waits for the copy");
-    assert!(pool.acknowledge(audit, number, Some("full"), now()).is_some_and(|it| it.is_copy()));
+    assert!(
+        pool.acknowledge(audit, number, Some("full"), now()).is_some_and(|handed| handed.is_copy())
+    );
 }
 
 #[test]

@@ -71,7 +71,7 @@ pub(super) fn without_shards(mut view: StatusView) -> Value {
     if let Some(rest) = &mut view.rest {
         rest.routes.truncate(ROUTES_LISTED_MAX);
     }
-    if let Some(side) = view.resharding.as_mut().and_then(|it| it.side.as_mut()) {
+    if let Some(side) = view.resharding.as_mut().and_then(|resharding| resharding.side.as_mut()) {
         side.abridge(SIDE_SHARDS_LISTED_MAX);
     }
     let mut value = serde_json::to_value(view).unwrap_or_default();

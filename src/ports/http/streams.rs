@@ -310,7 +310,13 @@ mod tests {
 
         // An unchanged row is shared by all readers.
         let first = &readers[0].sent;
-        assert!(readers.iter().all(|it| it.sent.iter().zip(first).all(|(a, b)| Arc::ptr_eq(a, b))));
+        assert!(
+            readers.iter().all(|reader| reader
+                .sent
+                .iter()
+                .zip(first)
+                .all(|(a, b)| Arc::ptr_eq(a, b)))
+        );
     }
 
     #[tokio::test]

@@ -107,8 +107,9 @@ async fn health_answers_while_the_process_lives_even_if_it_is_not_ready() {
 
     assert_eq!((health, &body["status"]), (StatusCode::OK, &"healthy".into()));
     assert_eq!((ready, &why["ready"]), (StatusCode::SERVICE_UNAVAILABLE, &false.into()));
-    let failing = why["conditions"].as_array().unwrap().iter().find(|it| it["holds"] == false);
-    assert_eq!(failing.map(|it| &it["name"]), Some(&"leader".into()));
+    let failing =
+        why["conditions"].as_array().unwrap().iter().find(|condition| condition["holds"] == false);
+    assert_eq!(failing.map(|condition| &condition["name"]), Some(&"leader".into()));
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ mod tests {
     async fn hundreds_of_connections_can_wait_for_a_busy_node() {
         // Other systems than Linux allow only 128 by default.
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn");
-        let count = allowed.map_or(128, |it| it.trim().parse::<usize>().unwrap().min(500));
+        let count = allowed.map_or(128, |text| text.trim().parse::<usize>().unwrap().min(500));
         let port = OpenPort::from(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = port.address().now();
 

@@ -108,8 +108,10 @@ impl ConnectionPlaces {
             if let Some(place) = self.take_unless_busy().await {
                 return place;
             }
-            let since = lock(&self.taken).open.values().filter_map(|(_, it)| it.idle_since()).min();
-            let Some(due) = since.map(|it| it + self.grace).filter(|due| *due <= deadline) else {
+            let since =
+                lock(&self.taken).open.values().filter_map(|(_, busy)| busy.idle_since()).min();
+            let Some(due) = since.map(|since| since + self.grace).filter(|due| *due <= deadline)
+            else {
                 break;
             };
             if let Ok(place) = timeout_at(due, self.wait_for_place()).await {
@@ -125,7 +127,7 @@ impl ConnectionPlaces {
     /// The same, but it closes no connection with a request in progress or within its grace. `None` if all are such.
     pub(crate) async fn take_unless_busy(&self) -> Option<ConnectionPlace> {
         let now = Instant::now();
-        let may_go = |busy: &Busy| busy.idle_since().is_some_and(|it| now - it >= self.grace);
+        let may_go = |busy: &Busy| busy.idle_since().is_some_and(|since| now - since >= self.grace);
         match Arc::clone(&self.free).try_acquire_owned() {
             Ok(free) => Some(self.place(free)),
             Err(_) if self.evict(may_go) => Some(self.wait_for_place().await),

@@ -168,10 +168,10 @@ impl Paths {
     pub fn gateway_details(&self) -> BTreeMap<NodeId, GatewayDetail> {
         let own = (self.transport.identity().node, self.gateway.detail());
         let known = self.known();
-        let others = known.details.iter().map(|(node, (at, it))| {
+        let others = known.details.iter().map(|(node, (at, detail))| {
             let heard_ms_ago =
-                it.heard_ms_ago.map(|ms| ms.saturating_add(whole_millis(at.elapsed())));
-            (*node, GatewayDetail { heard_ms_ago, ..*it })
+                detail.heard_ms_ago.map(|ms| ms.saturating_add(whole_millis(at.elapsed())));
+            (*node, GatewayDetail { heard_ms_ago, ..*detail })
         });
         others.chain([own]).collect()
     }
@@ -184,7 +184,7 @@ impl Paths {
     /// The problems of all nodes, with the names that they have in `state`.
     pub fn problems(&self, state: &State) -> Vec<PathProblem> {
         report::problems(&self.reports(), self.transport.identity().node, |node| {
-            state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
+            state.nodes().get(&node).map_or_else(|| node.to_string(), |known| known.name.clone())
         })
     }
 
@@ -196,7 +196,7 @@ impl Paths {
     fn read(&self, from: NodeId, bytes: &[u8]) -> Option<PathNews> {
         let (news, detail) = codec::decode::<(PathNews, GatewayDetail)>(VERSION, bytes).ok()?;
         let before = self.known().details.insert(from, (Instant::now(), detail));
-        if detail.is_urgent && before.is_none_or(|(_, it)| !it.is_urgent) {
+        if detail.is_urgent && before.is_none_or(|(_, earlier)| !earlier.is_urgent) {
             self.urgent_reports.notify_one();
         }
         Some(news)

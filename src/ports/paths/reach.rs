@@ -187,8 +187,8 @@ impl DiscordPath {
     pub fn urgent_loss(&self) -> impl Future<Output = ()> + use<> {
         let (mut evidence, mut was_urgent) = (self.evidence.subscribe(), self.detail().is_urgent);
         async move {
-            let has_begun = |it: &Evidence| {
-                let is_urgent = it.detail(Instant::now()).is_urgent;
+            let has_begun = |evidence: &Evidence| {
+                let is_urgent = evidence.detail(Instant::now()).is_urgent;
                 !std::mem::replace(&mut was_urgent, is_urgent) && is_urgent
             };
             drop(evidence.wait_for(has_begun).await);
@@ -197,9 +197,9 @@ impl DiscordPath {
 
     /// Sets whether a busy shard has no connection, while no other shard has traffic.
     pub fn set_urgent(&self, is_urgent: bool) {
-        self.evidence.send_modify(|it| {
-            it.is_urgent = is_urgent;
-            it.hurry();
+        self.evidence.send_modify(|evidence| {
+            evidence.is_urgent = is_urgent;
+            evidence.hurry();
         });
     }
 
@@ -219,7 +219,7 @@ impl DiscordPath {
 
     /// Sets whether the host is lost for all nodes.
     pub fn set_outage(&self, is_outage: bool) {
-        self.evidence.send_modify(|it| it.is_outage = is_outage);
+        self.evidence.send_modify(|evidence| evidence.is_outage = is_outage);
     }
 
     /// Probes the host.
@@ -260,7 +260,7 @@ impl DiscordPath {
                     break took;
                 }
                 sleep_until(next).await;
-                self.evidence.send_modify(|it| it.wait_or_miss(began, Instant::now()));
+                self.evidence.send_modify(|evidence| evidence.wait_or_miss(began, Instant::now()));
             };
             self.note_answer(took);
             sleep(PROBE_EVERY).await;
@@ -333,7 +333,7 @@ mod tests {
                 reaches.push(path.reach());
             }
             reaches.dedup();
-            reaches.into_iter().filter(|it| *it == Reach::Lost).count()
+            reaches.into_iter().filter(|reach| *reach == Reach::Lost).count()
         };
         let story = async {
             assert_eq!(times_lost(1_800).await, 1);
@@ -416,7 +416,8 @@ mod tests {
     #[test]
     fn a_refused_node_has_lost_the_host_when_its_last_connection_ends() {
         let path = DiscordPath::default();
-        (0..MISSED_MAX).for_each(|_| path.evidence.send_modify(|it| it.miss(Instant::now())));
+        (0..MISSED_MAX)
+            .for_each(|_| path.evidence.send_modify(|evidence| evidence.miss(Instant::now())));
         path.note_traffic();
         assert_eq!(path.reach(), Reach::Doubted);
 

@@ -54,9 +54,9 @@ pub(super) fn problems(
     let confirms = |reach: fn(&PathReport) -> Reach| {
         reports.values().any(|report| reach(report) == Reach::Confirmed)
     };
-    let (has_gateway, has_api) = (confirms(|it| it.gateway), confirms(|it| it.api));
-    let mut add = |is_own: bool, it: PathProblem| {
-        found.insert((!is_own, it.kind, it.node.clone(), it.peer.clone()), it);
+    let (has_gateway, has_api) = (confirms(|report| report.gateway), confirms(|report| report.api));
+    let mut add = |is_own: bool, problem: PathProblem| {
+        found.insert((!is_own, problem.kind, problem.node.clone(), problem.peer.clone()), problem);
     };
     for (id, report) in reports {
         for (kind, reach, others_reach) in [

@@ -129,7 +129,10 @@ fn a_link_is_named_once_and_a_lost_host_says_whether_others_reach_it() {
 
     let problems = report::problems(&reports.into(), NodeId(1), |node| node.0.to_string());
 
-    let found: Vec<_> = problems.iter().map(|it| (it.kind, &*it.node, it.others_reach)).collect();
+    let found: Vec<_> = problems
+        .iter()
+        .map(|problem| (problem.kind, &*problem.node, problem.others_reach))
+        .collect();
     let expected = [
         (PathProblemKind::NoGateway, "1", false),
         (PathProblemKind::NoApi, "1", true),
@@ -151,7 +154,7 @@ fn messages_have_the_bytes_that_other_versions_read() {
 
     assert_eq!(news, [1, 1, 2, 2, 7, 0, 8, 1, 80, 1, 9, 0, 3, 0]);
     assert_eq!(
-        destinations.map(|it| codec::encode(VERSION, &it)),
+        destinations.map(|destination| codec::encode(VERSION, &destination)),
         [&[1, 0][..], &[1, 1, 7], &[1, 2]]
     );
 }
@@ -169,6 +172,6 @@ async fn the_detail_follows_the_news_and_keeps_its_bytes() {
 
     assert_eq!(bytes, [1, 0, 0, 0, 0, 0, 1, 100]);
     assert_eq!(read, Some(news));
-    let ages = voter.gateway_details().into_values().map(|it| it.heard_ms_ago);
+    let ages = voter.gateway_details().into_values().map(|detail| detail.heard_ms_ago);
     assert_eq!(Vec::from_iter(ages), [Some(150), None]);
 }

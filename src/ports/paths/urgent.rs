@@ -38,11 +38,14 @@ impl UrgentLosses {
         details: &BTreeMap<NodeId, GatewayDetail>,
         now: Instant,
     ) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
-        let urgent = details.iter().filter(|(_, it)| it.is_urgent);
+        let urgent = details.iter().filter(|(_, detail)| detail.is_urgent);
         self.0 = urgent.map(|(id, _)| (*id, self.0.get(id).copied().unwrap_or(now))).collect();
         let age_max = self.0.values().max().map(|latest| now - *latest + HEARD_BEFORE_MAX);
-        let witnesses = details.iter().filter(|(_, it)| {
-            it.heard_ms_ago.zip(age_max).is_some_and(|(ms, max)| Duration::from_millis(ms) <= max)
+        let witnesses = details.iter().filter(|(_, detail)| {
+            detail
+                .heard_ms_ago
+                .zip(age_max)
+                .is_some_and(|(ms, max)| Duration::from_millis(ms) <= max)
         });
         (self.0.keys().copied().collect(), witnesses.map(|(id, _)| *id).collect())
     }

@@ -95,7 +95,8 @@ impl<'a> GatewayConnection<'a> {
                 Opening::Identify(identify) => &identify.token,
                 Opening::Resume(resume) => &resume.token,
             };
-            admission::check_token(token, &self.gateway.token).map_err(|it| self.refused(it))?;
+            admission::check_token(token, &self.gateway.token)
+                .map_err(|refusal| self.refused(refusal))?;
             working.get_or_insert_with(|| self.accepted.busy.begin());
             self.serve_process(first).await?;
             self.socket.write(frames::INVALID_SESSION.to_owned());
@@ -158,7 +159,7 @@ impl<'a> GatewayConnection<'a> {
                     return self.meanwhile(release).await;
                 }
                 // It has long given up on its other commands.
-                self.commands.retain(|it| matches!(it, Command::Presence(_)));
+                self.commands.retain(|command| matches!(command, Command::Presence(_)));
             }
             let resumed_at = if is_unknown { resumed_at } else { None };
             let session = BotSession::new(self, &ticket, claim, resumed_at, memory);
@@ -193,8 +194,8 @@ impl<'a> GatewayConnection<'a> {
         let gateway = self.gateway;
         let (intents, fields) = (identify.intents(), identify.fields());
         let allowed = if gateway.verdicts.is_some() { intents } else { gateway.intents() };
-        let bot_shard =
-            admission::check_bot_shard(&identify, allowed).map_err(|it| self.refused(it))?;
+        let bot_shard = admission::check_bot_shard(&identify, allowed)
+            .map_err(|refusal| self.refused(refusal))?;
         let uses_fields =
             gateway.verdicts.is_some() || gateway.relay.state().identify_fields().is_some();
         let unused = identify.unused(uses_fields).join(", ");
@@ -209,8 +210,8 @@ impl<'a> GatewayConnection<'a> {
             intents,
             presence: identify
                 .presence
-                .map(|it| it.to_string())
-                .filter(|it| it.len() <= PRESENCE_BYTES_MAX),
+                .map(|presence| presence.to_string())
+                .filter(|presence| presence.len() <= PRESENCE_BYTES_MAX),
         };
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
@@ -240,13 +241,13 @@ impl<'a> GatewayConnection<'a> {
         fields: &mut Option<IdentifyFields>,
     ) -> Result<bool, BotDisconnect> {
         let (gateway, bot_shard) = (self.gateway, process.bot_shard);
-        if let Some(client) = self.client.as_ref().filter(|it| it.role.is_extra())
+        if let Some(client) = self.client.as_ref().filter(|client| client.role.is_extra())
             && (!client.role.has_rival() || self.may_displace(&process))
         {
             client.step_up_at_login(&gateway.relay.claims());
         }
-        let role = self.client.as_ref().map(|it| it.role.clone());
-        let gives_way = || role.as_ref().is_some_and(|it| it.gives_way());
+        let role = self.client.as_ref().map(|client| client.role.clone());
+        let gives_way = || role.as_ref().is_some_and(|role| role.gives_way());
         if gives_way() {
             return Ok(false);
         }
@@ -262,7 +263,7 @@ impl<'a> GatewayConnection<'a> {
             let has_line = !needs_ready || gateway.reaches_discord();
             gateway.can_serve(&process).map(|can_serve| can_serve && has_line)
         };
-        if !may_begin().map_err(|it| self.refused(it))? {
+        if !may_begin().map_err(|refusal| self.refused(refusal))? {
             self.wait(ticket, process.clone(), ClaimRequest::Guilds).await?;
             let admitted = async {
                 while !may_begin()? && !gives_way() {
@@ -270,7 +271,7 @@ impl<'a> GatewayConnection<'a> {
                 }
                 Ok(())
             };
-            self.meanwhile(admitted).await?.map_err(|it| self.refused(it))?;
+            self.meanwhile(admitted).await?.map_err(|refusal| self.refused(refusal))?;
         }
         if gives_way() {
             return Ok(false);
@@ -309,15 +310,15 @@ impl<'a> GatewayConnection<'a> {
         let sequence = resume.seq.unwrap_or_default();
         if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
             let (session, claims) = (SessionId(session), self.gateway.relay.claims());
-            let own = claims.granted().find(|it| it.process.session == session);
-            self.wanted = own.map(|it| it.process.bot_shard);
+            let own = claims.granted().find(|claim| claim.process.session == session);
+            self.wanted = own.map(|claim| claim.process.bot_shard);
             self.meanwhile(ticket.resume(session, sequence)).await?;
         }
         let claims = self.gateway.relay.claims();
         let waiter = claims.waiter(ticket.ticket);
-        let granted = || claims.with_ticket(ticket.ticket).map(|it| &it.process);
+        let granted = || claims.with_ticket(ticket.ticket).map(|claim| &claim.process);
         self.client = None;
-        if let Some(process) = waiter.map(|it| &it.process).or_else(granted) {
+        if let Some(process) = waiter.map(|waiter| &waiter.process).or_else(granted) {
             self.add_client(process);
         }
         if let Some(client) = &mut self.client {
@@ -338,7 +339,7 @@ impl<'a> GatewayConnection<'a> {
 
     /// Waits until the ticket has a claim, or can't get one.
     async fn claim(&mut self, ticket: &OwnTicket) -> Result<Turn, BotDisconnect> {
-        let role = self.client.as_ref().map(|it| it.role.clone());
+        let role = self.client.as_ref().map(|client| client.role.clone());
         let (relay, ticket) = (&self.gateway.relay, ticket.ticket);
         let (supervised, start) = (&self.gateway.supervised, self.accepted.start);
         let granted = async {
@@ -346,7 +347,7 @@ impl<'a> GatewayConnection<'a> {
             let (mut logged, mut warning) = (None, None);
             loop {
                 let claims = relay.claims();
-                if role.as_ref().is_some_and(|it| it.gives_way_among(&claims)) {
+                if role.as_ref().is_some_and(|role| role.gives_way_among(&claims)) {
                     return Ok(Turn::Extra);
                 }
                 let Some(waiter) = claims.waiter(ticket) else {
@@ -392,15 +393,16 @@ impl<'a> GatewayConnection<'a> {
 
     /// Fails if the process may not have the bot shard that it waits for, because it has to end.
     fn check_bar(&self) -> Result<(), BotDisconnect> {
-        let is_barred = |it| self.gateway.supervised.is_barred(it, self.accepted.start);
+        let is_barred =
+            |bot_shard| self.gateway.supervised.is_barred(bot_shard, self.accepted.start);
         if self.wanted.is_some_and(is_barred) { Err(BotDisconnect::Stopping) } else { Ok(()) }
     }
 
     /// Keeps a command for the next session. Only the latest presence counts.
     fn keep(&mut self, command: Command) {
-        let is_presence = |it: &Command| matches!(it, Command::Presence(_));
+        let is_presence = |command: &Command| matches!(command, Command::Presence(_));
         if is_presence(&command) {
-            self.commands.retain(|it| !is_presence(it));
+            self.commands.retain(|other| !is_presence(other));
         }
         if is_presence(&command) || self.commands.len() < EARLY_COMMANDS_MAX {
             self.commands.push(command);

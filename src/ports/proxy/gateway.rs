@@ -92,10 +92,11 @@ impl GatewayPort {
     pub(super) fn can_serve(&self, process: &BotProcess) -> Result<bool, Refusal> {
         let state = self.relay.state();
         let is_known = |shard| state.guild_counts().contains_key(&shard);
-        let live =
-            state.cluster_config().filter(|it| process.bot_shard.shards(it.total).all(is_known));
+        let live = state
+            .cluster_config()
+            .filter(|config| process.bot_shard.shards(config.total).all(is_known));
         let Some(verdicts) = &self.verdicts else { return Ok(live.is_some()) };
-        verdicts.borrow().admits(process.intents, live.map(|it| it.intents))
+        verdicts.borrow().admits(process.intents, live.map(|config| config.intents))
     }
 
     /// An address that means the same on every node.

@@ -16,13 +16,15 @@ pub(super) const FOREIGN_PAGE: &str =
 /// Whether a browser sends the request for a page that is neither at this address nor Discord's.
 pub(super) fn is_from_foreign_page(headers: &HeaderMap) -> bool {
     // All browsers begin their names like this, and a page can't change it for a WebSocket or a preflight.
-    let is_browser =
-        headers.get(header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
+    let is_browser = headers
+        .get(header::USER_AGENT)
+        .is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
     if !is_browser {
         return false;
     }
     let Some(origin) = headers.get(header::ORIGIN) else { return false };
-    let Some((scheme, origin)) = origin.to_str().ok().and_then(|it| it.split_once("://")) else {
+    let Some((scheme, origin)) = origin.to_str().ok().and_then(|origin| origin.split_once("://"))
+    else {
         return true;
     };
     let is_own = host(headers).is_some_and(|host| {

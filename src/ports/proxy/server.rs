@@ -339,8 +339,9 @@ impl EndpointState {
                 "this node has 8,192 gateway connections, which is the maximum",
             );
         };
-        let start = parameter(&request, "apolo_start").and_then(|it| it.parse().ok()).map(StartId);
-        let start = start.filter(|it| self.rest.port.supervised.knows(*it));
+        let start =
+            parameter(&request, "apolo_start").and_then(|text| text.parse().ok()).map(StartId);
+        let start = start.filter(|start| self.rest.port.supervised.knows(*start));
         let origin = origin_of(&request);
         let is_starting = parameter(&request, "apolo_starting").is_some();
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
@@ -453,5 +454,5 @@ fn origin_of(request: &Request<Incoming>) -> Option<ClientOrigin> {
 
 /// A parameter that the scripts have added to the gateway's URL.
 fn parameter<'a, B>(request: &'a Request<B>, name: &str) -> Option<&'a str> {
-    request.uri().query()?.split('&').find_map(|it| it.strip_prefix(name)?.strip_prefix('='))
+    request.uri().query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }

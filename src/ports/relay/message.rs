@@ -198,7 +198,9 @@ mod tests {
             ToEntry::Done,
         ]);
 
-        let lines = to_owner.map(|it| recorded(&it)).chain(to_entry.map(|it| recorded(&it)));
+        let lines = to_owner
+            .map(|message| recorded(&message))
+            .chain(to_entry.map(|message| recorded(&message)));
 
         assert_eq!(
             lines.collect::<String>(),

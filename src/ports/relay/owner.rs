@@ -196,8 +196,13 @@ impl Owner {
     /// incomplete.
     fn unavailable(&self, shard: ShardId, is_whole: bool) -> Vec<GuildId> {
         let state = self.states.borrow();
-        let counted = state.guild_counts().get(&shard).map(|it| it.guilds()).unwrap_or_default();
-        counted.iter().filter(|it| !is_whole || it.members.is_none()).map(|it| it.guild).collect()
+        let counted =
+            state.guild_counts().get(&shard).map(|counts| counts.guilds()).unwrap_or_default();
+        counted
+            .iter()
+            .filter(|guild| !is_whole || guild.members.is_none())
+            .map(|guild| guild.guild)
+            .collect()
     }
 
     /// Sends the chunks of an answer, each after the entry node has asked for it.

@@ -83,7 +83,7 @@ impl Owner {
         mut channel: OwnerChannel,
     ) -> Option<()> {
         // The claim moves only after the answer below.
-        let intents = self.states.borrow().claims().of(key.1).map(|it| it.process.intents);
+        let intents = self.states.borrow().claims().of(key.1).map(|claim| claim.process.intents);
         let intents = intents.map_or(Intents::all(), Intents::from_bits_truncate);
         // The window bounds the events that wait here during a move.
         let (sink, mut lent) = Outlet::alone();

@@ -91,7 +91,8 @@ impl Relay {
             if !is_due && !has_changed {
                 continue;
             }
-            let are_connected = claims.granted().all(|it| it.status == ClaimStatus::Connected);
+            let are_connected =
+                claims.granted().all(|claim| claim.status == ClaimStatus::Connected);
             is_calm.store(!has_changed && are_connected && backlogs.are_calm(), Relaxed);
             due = self.next_check(is_calm);
             match (claims.total().is_some(), backlogs.is_serving()) {
@@ -126,7 +127,7 @@ impl Relay {
     /// Tells the cluster which bot shards are so far behind that a move of their shards would cost them events.
     async fn commit_notes(&self, is_calm: &AtomicBool) -> ! {
         let named = |note: Option<&BacklogNote>| -> Vec<BotShard> {
-            note.iter().flat_map(|it| &it.behind).map(|(bot_shard, _)| *bot_shard).collect()
+            note.iter().flat_map(|note| &note.behind).map(|(bot_shard, _)| *bot_shard).collect()
         };
         let mut recounted = Instant::now();
         loop {
@@ -161,14 +162,15 @@ impl Relay {
             let granted = claims
                 .granted()
                 .filter(|claim| claim.is_at_its_node())
-                .map(|it| (it.node, it.ticket));
-            let all = granted.chain(claims.waiting().iter().map(|it| (it.node, it.ticket)));
+                .map(|claim| (claim.node, claim.ticket));
+            let all =
+                granted.chain(claims.waiting().iter().map(|claim| (claim.node, claim.ticket)));
             let own = all.filter(|(node, _)| *node == self.0.me).map(|(_, ticket)| ticket);
             let abandoned: Vec<_> = own.filter(|ticket| !self.tickets().contains(ticket)).collect();
             // A connection may have released its claim and ended since the claims were read.
             let latest = self.claims();
             let is_released =
-                |ticket| latest.with_ticket(ticket).is_some_and(|it| !it.is_at_its_node());
+                |ticket| latest.with_ticket(ticket).is_some_and(|claim| !claim.is_at_its_node());
             let ends = abandoned.into_iter().filter(|ticket| !is_released(*ticket));
             join_all(ends.map(|ticket| self.commit(ClaimCommand::End(ticket)))).await;
             if self.0.groups.is_asked_back() && claims.total().is_some() && claims.is_empty() {

@@ -79,7 +79,7 @@ impl RestLimiter {
                 }
             };
             // During an election, the last leader goes on for as long as it answers.
-            let is_other = |seen: &Leadership| named(seen).is_some_and(|it| Some(it) != leader);
+            let is_other = |seen: &Leadership| named(seen).is_some_and(|node| Some(node) != leader);
             let elected = async { leadership.wait_for(is_other).await.map(|seen| named(&seen)) };
             let next = tokio::select! {
                 biased;
@@ -182,7 +182,9 @@ impl RestLimiter {
     ) -> Result<(), LinkError> {
         let frame = receiver.receive(within).await?.ok_or(LinkError::Closed)?;
         let messages = wire::decode(&frame)?;
-        self.change(|permits, now| messages.into_iter().for_each(|it| hear(permits, it, now)));
+        self.change(|permits, now| {
+            messages.into_iter().for_each(|message| hear(permits, message, now))
+        });
         Ok(())
     }
 }

@@ -193,7 +193,8 @@ fn log_changes(logged: LoggedLimits, limit: Option<u32>, invalid: u64) -> Logged
     {
         info!(per_second, "the global limit of REST requests has changed");
     }
-    let reached = [INVALID_THROTTLED, INVALID_NEAR].into_iter().find(|it| invalid >= *it);
+    let reached =
+        [INVALID_THROTTLED, INVALID_NEAR].into_iter().find(|threshold| invalid >= *threshold);
     if reached > Some(logged.threshold) {
         warn!(
             invalid,

@@ -31,7 +31,8 @@ impl WaitUnit {
         let wait = body["retry_after"].as_number()?;
         let Some(whole) = wait.as_u64() else { return Some(Self::Seconds) };
         // This header is in seconds in every version.
-        let reset = text(headers, "x-ratelimit-reset-after").and_then(|it| it.parse::<f64>().ok());
+        let reset =
+            text(headers, "x-ratelimit-reset-after").and_then(|text| text.parse::<f64>().ok());
         if reset.is_some_and(|reset| reset >= 1.0 && (reset - whole as f64).abs() < 1.0) {
             return Some(Self::Seconds);
         }
@@ -189,7 +190,8 @@ mod tests {
     }
 
     fn outcome_in(unit: WaitUnit, status: u16, headers: &[(&str, &str)], body: &str) -> Outcome {
-        let headers = headers.iter().map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
+        let headers =
+            headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         Outcome::of(status.try_into().unwrap(), &headers.collect(), body.as_bytes(), unit)
     }
 

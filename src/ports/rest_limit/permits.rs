@@ -320,7 +320,11 @@ impl Permits {
     }
 
     fn tell_follower(&mut self, node: NodeId, message: FromLeader) {
-        if self.followers.get(&node).is_some_and(|it| it.messages.try_send(message).is_err()) {
+        if self
+            .followers
+            .get(&node)
+            .is_some_and(|follower| follower.messages.try_send(message).is_err())
+        {
             self.followers.remove(&node);
         }
     }

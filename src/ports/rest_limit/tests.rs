@@ -152,7 +152,10 @@ async fn a_flood_of_spare_requests_neither_refuses_nor_delays_those_of_the_bot()
 
         let (website, bot) = tokio::join!(website, bot);
 
-        assert!(bot.iter().all(|it| it.0 == Ok(200) && it.1 < millis(100)), "{gap_ms}: {bot:?}");
+        assert!(
+            bot.iter().all(|answer| answer.0 == Ok(200) && answer.1 < millis(100)),
+            "{gap_ms}: {bot:?}"
+        );
         assert_eq!(count(&website, Ok(429)), 0);
         assert!((50..=100).contains(&count(&website, Ok(200))), "{}", count(&website, Ok(200)));
     }
@@ -165,7 +168,10 @@ async fn a_permit_takes_one_round_trip() {
     let answers = cluster.load(&[1, 2], 100, 40).await;
 
     // tokio's timers round each way up to a millisecond.
-    assert!(answers.iter().all(|it| it.0 == Ok(200) && it.1 <= 2 * millis(1)), "{answers:?}");
+    assert!(
+        answers.iter().all(|answer| answer.0 == Ok(200) && answer.1 <= 2 * millis(1)),
+        "{answers:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,7 +263,7 @@ async fn a_new_leader_knows_the_limit_the_pauses_and_the_old_leaders_invalid_ans
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_was_learned_without_a_leader_does_not_slow_the_cluster() {
-    let discord = RestLimits::default().with(|it| it.global = 120);
+    let discord = RestLimits::default().with(|limits| limits.global = 120);
     let cluster = Cluster::start(None, discord, 1).await;
     cluster.load(&[1, 2], 200, 1).await;
     assert!(cluster.nodes[1].view("one").limit < Some(120));
@@ -337,7 +343,10 @@ async fn a_ban_stops_only_its_node_and_ends() {
     assert_eq!(cluster.post(1, "channels/2/messages").await.0, Err(RefusalReason::Banned));
     assert_eq!(cluster.post(2, "channels/2/messages").await.0, Ok(200));
     assert_eq!(cluster.nodes[1].view("one").banned, ["one"]);
-    assert_eq!(cluster.nodes[1].change(|it, now| it.ban.left(now + millis(3_600_000))), None);
+    assert_eq!(
+        cluster.nodes[1].change(|permits, now| permits.ban.left(now + millis(3_600_000))),
+        None
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -345,14 +354,17 @@ async fn a_route_that_cloudflare_refuses_stops_no_other() {
     let hidden =
         vec![HiddenLimit::new("POST /invites/*", 0, 3_600_000).shown_as(LimitSign::Cloudflare)];
     let cluster =
-        Cluster::start(None, RestLimits::default().with(|it| it.hidden = hidden), 0).await;
+        Cluster::start(None, RestLimits::default().with(|limits| limits.hidden = hidden), 0).await;
     for nth in 0..100 {
         assert_ne!(cluster.post(1, &format!("invites/{nth}")).await.0, Ok(200));
     }
 
     let answers = cluster.load(&[1], 30, 0).await;
 
-    assert!(answers.iter().all(|it| it.0 == Ok(200) && it.1 < millis(10)), "{answers:?}");
+    assert!(
+        answers.iter().all(|answer| answer.0 == Ok(200) && answer.1 < millis(10)),
+        "{answers:?}"
+    );
     let view = cluster.nodes[1].view("one");
     assert!(view.banned.is_empty() && view.invalid < 10, "{view:?}");
 }
@@ -361,7 +373,7 @@ async fn a_route_that_cloudflare_refuses_stops_no_other() {
 async fn a_refused_request_is_held_at_every_node_and_a_different_one_at_none() {
     let hidden = vec![HiddenLimit::new("POST /channels/1/pins/1", 0, 600_000)];
     let cluster =
-        Cluster::start(None, RestLimits::default().with(|it| it.hidden = hidden), 0).await;
+        Cluster::start(None, RestLimits::default().with(|limits| limits.hidden = hidden), 0).await;
     assert_eq!(cluster.post(1, "channels/1/pins/1").await.0, Ok(429));
     sleep(millis(10)).await;
 

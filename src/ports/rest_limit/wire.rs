@@ -58,7 +58,7 @@ impl RestMessage for ToLeader {
 
 pub(super) fn append<T: RestMessage>(bytes: Vec<u8>, messages: &mut [T]) -> Vec<u8> {
     let mut details = Vec::new();
-    messages.iter_mut().for_each(|it| it.visit_keys(|key| details.push(key.detail)));
+    messages.iter_mut().for_each(|message| message.visit_keys(|key| details.push(key.detail)));
     codec::append(bytes, VERSION, &(messages, details))
 }
 

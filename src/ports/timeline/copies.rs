@@ -15,9 +15,10 @@ pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
     let mut tell = |kind, copy: &BotCopy, what: String| {
         let node =
             name(if after.nodes().contains_key(&copy.node) { after } else { before }, copy.node);
-        let bot = copy
-            .bot_shard
-            .map_or_else(|| "the bot".to_owned(), |it| format!("bot shard {}", it.index));
+        let bot = copy.bot_shard.map_or_else(
+            || "the bot".to_owned(),
+            |bot_shard| format!("bot shard {}", bot_shard.index),
+        );
         facts.push(Fact { more: format!("{bot} on {node} {what}"), ..Fact::at(kind, node) });
     };
     for (id, is) in &new.placed {
@@ -30,7 +31,7 @@ pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
         {
             tell(FactKind::CopyStarted, is, "starts, because its node has restarted".to_owned());
         }
-        match [before, after].map(|it| it.bot_stop().is_stopped()) {
+        match [before, after].map(|state| state.bot_stop().is_stopped()) {
             [false, true] => {
                 tell(FactKind::CopyStopped, is, "stops, because of `apolo stop`".to_owned())
             }
@@ -56,9 +57,9 @@ pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
             tell(FactKind::CopyReady, is, "is ready".to_owned());
         }
     }
-    for (id, was) in old.placed.iter().filter(|(_, it)| !it.is_stopping) {
+    for (id, was) in old.placed.iter().filter(|(_, copy)| !copy.is_stopping) {
         let is = new.placed.get(id);
-        if is.is_none_or(|it| it.is_stopping) {
+        if is.is_none_or(|copy| copy.is_stopping) {
             tell(FactKind::CopyStopped, was, why_stopped(after, *id, is.unwrap_or(was)));
         }
     }
@@ -71,11 +72,10 @@ pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
 }
 
 fn why_started(state: &State, id: CopyId, copy: &BotCopy) -> String {
-    let mut earlier = state
-        .copies()
-        .rivals(id)
-        .filter(|(other, it)| *other < id && it.bot_shard == copy.bot_shard && !it.is_stopping);
-    let Some(from) = earlier.next().map(|(_, it)| name(state, it.node)) else {
+    let mut earlier = state.copies().rivals(id).filter(|(other, rival)| {
+        *other < id && rival.bot_shard == copy.bot_shard && !rival.is_stopping
+    });
+    let Some(from) = earlier.next().map(|(_, rival)| name(state, rival.node)) else {
         return String::new();
     };
     match copy.reason {
@@ -93,9 +93,10 @@ fn why_stopped(state: &State, id: CopyId, copy: &BotCopy) -> String {
         .copies()
         .placed
         .iter()
-        .filter(|(other, it)| **other != id && it.overlaps(copy.bot_shard));
-    let ready =
-        others.find(|(_, it)| it.report.is_ready && !it.is_stopping && it.node != copy.node);
+        .filter(|(other, placed)| **other != id && placed.overlaps(copy.bot_shard));
+    let ready = others.find(|(_, placed)| {
+        placed.report.is_ready && !placed.is_stopping && placed.node != copy.node
+    });
     let ends = copy.report.ends_since_ready;
     // Only a failed trial ends a copy that was not told to stop.
     let has_failed = !copy.is_stopping && state.failure_of(copy.node).is_some();

@@ -61,9 +61,11 @@ impl Timeline {
     /// Puts the entries of an earlier process before those of this one. They keep their ids, unless the clock has gone
     /// back since, as on a machine without a battery.
     pub fn restore(&self, earlier: Vec<TimelineEntry>) {
-        let ahead = earlier.iter().map(|it| it.id.saturating_sub(self.0.first)).max().unwrap_or(0);
-        let earlier =
-            earlier.into_iter().map(|it| TimelineEntry { id: it.id.saturating_sub(ahead), ..it });
+        let ahead =
+            earlier.iter().map(|entry| entry.id.saturating_sub(self.0.first)).max().unwrap_or(0);
+        let earlier = earlier
+            .into_iter()
+            .map(|entry| TimelineEntry { id: entry.id.saturating_sub(ahead), ..entry });
         let mut kept = self.kept();
         let own = std::mem::take(&mut *kept).entries;
         earlier.map(Arc::new).chain(own).for_each(|entry| kept.add(entry));
@@ -135,7 +137,7 @@ mod tests {
                 [101, 102].map(|id| Fact::of_the_bot(false).entry(id, UnixMillis(0))).to_vec(),
             );
 
-            let ids = |after| Vec::from_iter(timeline.since(after).iter().map(|it| it.id));
+            let ids = |after| Vec::from_iter(timeline.since(after).iter().map(|entry| entry.id));
             assert_eq!((ids(0), ids(expected[1])), (expected.to_vec(), vec![expected[2]]));
             assert_eq!(timeline.forgotten_since(0), 0);
         }

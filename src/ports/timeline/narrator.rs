@@ -64,7 +64,11 @@ impl Narrator {
     /// How long a node has been silent that is declared lost now.
     fn silence(&self, before: &State, node: NodeId) -> Duration {
         // A node that stops says so itself.
-        if before.nodes().get(&node).is_some_and(|it| matches!(it.drain, Drain::Stopping { .. })) {
+        if before
+            .nodes()
+            .get(&node)
+            .is_some_and(|node| matches!(node.drain, Drain::Stopping { .. }))
+        {
             return Duration::ZERO;
         }
         self.lost_after

@@ -99,7 +99,8 @@ pub fn read(bytes: &[u8]) -> Result<Backup<'_>, BackupError> {
     if end.digest != whole || end.chunks as usize != chunks.len() {
         return Err(BackupError::Damaged { at });
     }
-    if seen.counts != header.counts || jobs.as_ref().is_some_and(|it| it.header.counts != seen_jobs)
+    if seen.counts != header.counts
+        || jobs.as_ref().is_some_and(|jobs| jobs.header.counts != seen_jobs)
     {
         return Err(malformed(at, &"its header does not match its content"));
     }

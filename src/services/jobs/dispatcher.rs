@@ -156,7 +156,8 @@ impl LocalRuns {
         if !has_lease {
             return actions;
         }
-        let life = NodeLife::current(self.node, state.nodes()).filter(|it| it.boot == self.boot);
+        let life =
+            NodeLife::current(self.node, state.nodes()).filter(|life| life.boot == self.boot);
         if life != self.life {
             // The jobs of the earlier life start elsewhere.
             actions
@@ -203,7 +204,7 @@ impl LocalRuns {
         queues.rotate_left(first);
         for queue in queues {
             let of_queue = self.servers.values().filter(|(of, _)| *of == queue);
-            let sum = of_queue.fold(0_u32, |sum, (_, it)| sum.saturating_add(*it));
+            let sum = of_queue.fold(0_u32, |sum, (_, slots)| sum.saturating_add(*slots));
             // The state stores no more, and would have to be told again and again.
             let slots = if self.is_closing { 0 } else { sum.min(SLOTS_MAX) };
             if state.jobs().slots_of(&queue, life) != slots {
@@ -228,7 +229,8 @@ impl LocalRuns {
             self.runs.remove(run);
         }
         let cancelled = over.into_iter().map(DispatcherAction::Cancel);
-        let assigned = self.life.into_iter().flat_map(|it| state.jobs().runs_on(it, RunToken(0)));
+        let assigned =
+            self.life.into_iter().flat_map(|life| state.jobs().runs_on(life, RunToken(0)));
         let lost = assigned.filter(|(run, _)| *run <= self.seen && !self.runs.contains_key(run));
         let lost: Vec<_> = lost.collect();
         let before =

@@ -259,7 +259,8 @@ impl Agent {
             }
         }
         let jobs = self.options.jobs.clone();
-        let fetched = OptionFuture::from(self.handover().map(|it| it.wait(&states.borrow())));
+        let fetched =
+            OptionFuture::from(self.handover().map(|handover| handover.wait(&states.borrow())));
         tokio::join!(self.stop(), jobs.close(JOBS_WITHIN), fetched);
         // The lease is renewed up to here, because handlers may only finish while the node may run shards.
         kept.cancel();
@@ -307,8 +308,8 @@ impl Agent {
                     }
                 }
                 ShardAction::Stop(shard) => {
-                    let is_handoff = state.shard(shard).is_some_and(|it| {
-                        it.handoff().is_some() && it.is_owned_by(self.options.me)
+                    let is_handoff = state.shard(shard).is_some_and(|shard| {
+                        shard.handoff().is_some() && shard.is_owned_by(self.options.me)
                     });
                     if let Some(running) = self.running.get_mut(&shard)
                         && !(is_handoff && running.delays_handoff(Instant::now()))

@@ -117,7 +117,7 @@ impl RunningShard {
         }
         let sets = state.cluster_config().zip(state.resharding().pending());
         let compared = sets.map(|(old, (new, _))| {
-            [old, new.config].map(|it| Intents::from_bits_truncate(it.intents))
+            [old, new.config].map(|config| Intents::from_bits_truncate(config.intents))
         });
         let pause = if shard.is_side() { None } else { state.resharding().pause() };
         self.tap.orders.send_if_modified(|orders| {

@@ -68,7 +68,8 @@ impl SessionLog for RaftSessionLog {
 
     fn lose_session(&self, session: SessionNumber) -> BoxFuture<'_, bool> {
         let command = Command::LoseSession { shard: self.shard, epoch: self.epoch, session };
-        let gone = move |current: Option<Session>| current.is_none_or(|it| it.number != session);
+        let gone =
+            move |current: Option<Session>| current.is_none_or(|current| current.number != session);
         self.commit(command, move |log| log.current().is_some_and(gone)).boxed()
     }
 

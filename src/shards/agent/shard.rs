@@ -159,7 +159,7 @@ async fn commit_late_session(log: &dyn SessionLog, shared: &ShardContext, begun:
     let is_missing = {
         let state = shared.states.borrow();
         let shard = state.shard(shared.shard);
-        shard.is_some_and(|it| it.epoch() == Some(shared.epoch) && it.session().is_none())
+        shard.is_some_and(|shard| shard.epoch() == Some(shared.epoch) && shard.session().is_none())
     };
     if is_missing && !log.start_session(session).await {
         warn!(
@@ -177,7 +177,9 @@ impl RunningShard {
     /// Tells the connection where a next owner would resume. A bot can overwrite the count of guilds in the shard's
     /// health, so that is not used.
     pub(super) fn follow_checkpoint(&self, committed: Option<&Shard>) {
-        let Some(committed) = committed.filter(|it| it.epoch() == Some(self.epoch)) else { return };
+        let Some(committed) = committed.filter(|shard| shard.epoch() == Some(self.epoch)) else {
+            return;
+        };
         let guilds = self.progress.lock().unpoisoned().totals.guilds;
         self.received.set_committed(CommittedShard {
             checkpoint: committed.checkpoint(),

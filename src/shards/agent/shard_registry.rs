@@ -115,8 +115,9 @@ impl ShardRegistry {
 
     /// Ends the session of a shard that runs here, so that it identifies anew. Returns false as [`Self::respawn`] does.
     pub fn end_session(&self, shard: ShardId) -> bool {
-        let end =
-            |it: &RegisteredShard| (!it.stop.is_cancelled()).then(|| it.control.end_session());
+        let end = |shard: &RegisteredShard| {
+            (!shard.stop.is_cancelled()).then(|| shard.control.end_session())
+        };
         self.with_live(shard, end).flatten().is_some()
     }
 
@@ -131,7 +132,9 @@ impl ShardRegistry {
         let entries = self.0.lock().unpoisoned();
         let mut found =
             [key.number(), key.side()].into_iter().filter_map(|id| entries.get_key_value(&id));
-        found.find(|(_, it)| it.key == key && !it.halted).map(|(id, entry)| (*id, entry.clone()))
+        found
+            .find(|(_, shard)| shard.key == key && !shard.halted)
+            .map(|(id, entry)| (*id, entry.clone()))
     }
 
     /// When the live shards that run here have last lost events, for each cause.
@@ -150,7 +153,7 @@ impl ShardRegistry {
         let entries = self.0.lock().unpoisoned();
         entries
             .iter()
-            .filter(|(_, it)| !it.halted)
+            .filter(|(_, shard)| !shard.halted)
             .map(|(id, entry)| (*id, entry.clone()))
             .collect()
     }

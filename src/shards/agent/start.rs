@@ -165,7 +165,8 @@ impl Agent {
         };
         let (session, checkpoint) =
             (record.session().map(|session| &session.id), record.checkpoint());
-        let shown_from = backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint));
+        let shown_from =
+            backlog.map_or(checkpoint.sequence, |backlog| backlog.shown_from(checkpoint));
         let mut copy = guilds.shard(role.key, session, shown_from);
         copy.limit_checkpoint_delay(buffer.half());
         if session.is_some() && self.raft.cluster_states().borrow().nodes().len() > 1 {

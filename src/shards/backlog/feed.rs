@@ -84,7 +84,11 @@ impl BacklogFeed {
             backlog.is_serving = true;
             backlog.skip_to(self.handled);
             self.backlogs.follow_claims(&mut backlog, now);
-            self.unserved.take().into_iter().flatten().for_each(|it| backlog.push(it, now));
+            self.unserved
+                .take()
+                .into_iter()
+                .flatten()
+                .for_each(|arrival| backlog.push(arrival, now));
         }
         let mut backlog = self.shared.lock();
         let has_room = self.backlogs.make_room(&self.shared, &mut backlog, Instant::now());

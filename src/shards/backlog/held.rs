@@ -58,15 +58,20 @@ impl ShardBacklog {
 
     /// Whether an arriving interaction gets a notice, because its user has a held one.
     pub(super) fn refuses(&self, raw: &str, at: Instant, now: Instant) -> bool {
-        self.commands.as_ref().is_some_and(|it| it.refuse_repeat(raw, at, now) == Offer::Taken)
+        self.commands
+            .as_ref()
+            .is_some_and(|commands| commands.refuse_repeat(raw, at, now) == Offer::Taken)
     }
 
     /// The same for the interactions that wait for a process which is about to get events.
     pub(super) fn refuse_waiting(&mut self, now: Instant) {
-        let Some(commands) = self.commands.as_ref().filter(|it| !it.is_empty()) else { return };
+        let Some(commands) = self.commands.as_ref().filter(|commands| !commands.is_empty()) else {
+            return;
+        };
         for queue in self.queues.values_mut() {
-            queue.offer(now, |it| {
-                Some(commands.refuse_repeat(&it.raw, it.at, now)).filter(|it| *it == Offer::Taken)
+            queue.offer(now, |command| {
+                Some(commands.refuse_repeat(&command.raw, command.at, now))
+                    .filter(|offer| *offer == Offer::Taken)
             });
         }
     }

@@ -50,7 +50,7 @@ impl ShardBacklog {
         let far = Checkpoint { sequence: far, ..self.taken };
         let (mut behind, held) = (Vec::new(), self.held_for());
         for queue in self.queues.values_mut() {
-            let held = held.iter().filter(|it| **it == queue.bot_shard()).count();
+            let held = held.iter().filter(|bot_shard| **bot_shard == queue.bot_shard()).count();
             if let Some(lost) = queue.note(counted, far, held) {
                 behind.push((queue.bot_shard(), u32::try_from(lost).unwrap_or(u32::MAX)));
             }
@@ -95,7 +95,8 @@ impl ShardBacklog {
             // If the total has changed since, the first bot shard gets the blame.
             let mut queues = self.queues.values_mut();
             let is_known = bot_shard.total == self.total;
-            let Some(queue) = queues.find(|it| !is_known || it.bot_shard() == *bot_shard) else {
+            let Some(queue) = queues.find(|queue| !is_known || queue.bot_shard() == *bot_shard)
+            else {
                 continue;
             };
             queue.inherit_gap(self.taken);

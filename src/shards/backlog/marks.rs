@@ -42,8 +42,9 @@ impl SentMarks {
     /// Opens or creates the file. If that fails, there are no marks.
     pub fn open(path: PathBuf, boot: BootEpoch) -> Self {
         // All users can create files and links in this folder.
-        let is_own = fs::symlink_metadata(&path)
-            .is_ok_and(|it| it.is_file() && it.nlink() == 1 && it.uid() == geteuid().as_raw());
+        let is_own = fs::symlink_metadata(&path).is_ok_and(|metadata| {
+            metadata.is_file() && metadata.nlink() == 1 && metadata.uid() == geteuid().as_raw()
+        });
         let file =
             File::options().read(true).write(true).create_new(!is_own).mode(0o600).open(&path);
         Self { path, boot, file: Mutex::new(file.ok()) }
@@ -77,7 +78,7 @@ impl SentMarks {
     fn write(&self, shard: ShardId, mark: Checkpoint) {
         let slot = [self.boot.0, mark.session.0, mark.sequence.0].map(u64::to_le_bytes);
         let (mut file, at) = (self.file.lock().unpoisoned(), u64::from(shard.0) * SLOT_BYTES);
-        if file.as_ref().is_some_and(|it| it.write_all_at(slot.as_flattened(), at).is_err()) {
+        if file.as_ref().is_some_and(|file| file.write_all_at(slot.as_flattened(), at).is_err()) {
             self.close(&mut file);
         }
     }

@@ -267,7 +267,11 @@ impl Backlogs {
             backlog: Mutex::new(ShardBacklog::new(id, shards, epoch, start, total, note, now)),
             counted_bytes: AtomicUsize::new(0),
             changed: Notify::new(),
-            mark: self.0.without_repeats.get().map(|it| Arc::new(it.marks.of(id, start))),
+            mark: self
+                .0
+                .without_repeats
+                .get()
+                .map(|without_repeats| Arc::new(without_repeats.marks.of(id, start))),
         });
         shared.lock().time = self.time();
         if let Some(WithoutRepeats { served, .. }) = self.0.without_repeats.get() {
@@ -312,7 +316,7 @@ impl Backlogs {
         let newest = newest_claim(&state);
         let held = self.held();
         let is_connected = |bot_shard: BotShard| {
-            state.claims().of(bot_shard).is_some_and(|it| it.status == ClaimStatus::Connected)
+            state.claims().of(bot_shard).is_some_and(|claim| claim.status == ClaimStatus::Connected)
         };
         for (shard, shared) in &shards {
             let mut backlog = shared.lock();
@@ -323,7 +327,10 @@ impl Backlogs {
                 self.remove(shared);
             } else if backlog.is_serving {
                 backlog.follow(state.claims(), newest, now);
-                backlog.follow_entry_nodes(|it| enters_at_owner(&state, it, *shard), now);
+                backlog.follow_entry_nodes(
+                    |bot_shard| enters_at_owner(&state, bot_shard, *shard),
+                    now,
+                );
                 if backlog.bytes() > 0 {
                     shared.changed.notify_one();
                 }
@@ -351,11 +358,11 @@ impl Backlogs {
         let shards = self.shards().clone();
         shards.values().all(|shared| {
             let backlog = shared.lock();
-            let queues = || backlog.queues.values().filter(|it| it.events() > 0);
+            let queues = || backlog.queues.values().filter(|queue| queue.events() > 0);
             backlog.run == Run::Running
                 && backlog.commands.as_ref().is_none_or(WaitingCommands::is_empty)
                 && queues().all(|queue| queue.has_begun())
-                && queues().map(|it| it.events()).sum::<usize>() <= CALM_EVENTS_MAX
+                && queues().map(|queue| queue.events()).sum::<usize>() <= CALM_EVENTS_MAX
         })
     }
 
@@ -501,7 +508,12 @@ impl Backlogs {
     fn count_unanswered(&self, now: Instant) {
         let next = || self.dropped().maybe_answered.pop_front_if(|(due, ..)| *due <= now);
         while let Some((_, bot_shard, reason, id)) = next() {
-            if !self.0.interactions.get().is_some_and(|it| it.table().is_answered(id)) {
+            if !self
+                .0
+                .interactions
+                .get()
+                .is_some_and(|interactions| interactions.table().is_answered(id))
+            {
                 self.count_dropped(bot_shard, reason, 1);
             }
         }

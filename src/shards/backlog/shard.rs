@@ -165,8 +165,9 @@ impl ShardBacklog {
             name => EntryKind::of(name),
         };
         self.handled_before.retain(|(_, handled)| position <= *handled);
-        let has_it =
-            |it: BotShard| BotShard::of_event(it.total, guild, (self.shard, self.shards)) == it;
+        let has_it = |bot_shard: BotShard| {
+            BotShard::of_event(bot_shard.total, guild, (self.shard, self.shards)) == bot_shard
+        };
         if self.handled_before.iter().any(|(bot_shard, _)| has_it(*bot_shard)) {
             return;
         }
@@ -207,7 +208,7 @@ impl ShardBacklog {
         if let Some(commands) = &mut self.commands {
             commands.handled(&acknowledgement.singles);
         }
-        if let Some(former) = self.former.iter_mut().find(|it| it.id() == id) {
+        if let Some(former) = self.former.iter_mut().find(|former| former.id() == id) {
             former.acknowledge(acknowledgement, &mut self.queues, now);
             former.lend(&mut self.queues, now);
         } else if let Some(queue) = self.queue(bot_shard) {
@@ -216,7 +217,9 @@ impl ShardBacklog {
     }
 
     pub(super) fn end_former(&mut self, ends: impl Fn(&FormerProcess) -> bool, now: Instant) {
-        self.former.extract_if(.., |it| ends(it)).for_each(|it| it.end(&mut self.queues, now));
+        self.former
+            .extract_if(.., |former| ends(former))
+            .for_each(|former| former.end(&mut self.queues, now));
     }
 
     /// The shard has handled its events up to here in another way, before the backlog began to serve.
@@ -297,7 +300,7 @@ impl ShardBacklog {
         let is_other = bot_shard.total != self.total;
         // After a failover, Discord still has to repeat what a process has got. That is not sent again, so the guilds
         // must contain it.
-        let own = self.queues.values().filter(|it| is_other || it.bot_shard() == bot_shard);
+        let own = self.queues.values().filter(|queue| is_other || queue.bot_shard() == bot_shard);
         let before = self.handled_before.iter().map(|(_, handled)| *handled);
         let handled = own.map(|queue| queue.handled()).chain(before).max().unwrap_or_default();
         let passed = self.shows_guilds_from.max(handled).max(subscribe.written);
@@ -333,7 +336,7 @@ impl ShardBacklog {
     /// Follows the committed claims, which may be older than a subscription, and the time.
     pub(super) fn follow(&mut self, claims: &Claims, newest: Epoch, now: Instant) {
         if let Some(total) =
-            claims.total().filter(|it| *it != self.total && newest >= self.newest_claim)
+            claims.total().filter(|total| *total != self.total && newest >= self.newest_claim)
         {
             self.change_total(total, now);
         }
@@ -352,13 +355,21 @@ impl ShardBacklog {
     pub(super) fn make_room(&mut self, limit: impl Fn(usize) -> usize, now: Instant) -> bool {
         let mut bytes = self.bytes();
         if bytes >= limit(bytes) {
-            self.queues.values_mut().filter(|it| it.blocks(now)).for_each(EventQueue::overrun);
+            self.queues
+                .values_mut()
+                .filter(|queue| queue.blocks(now))
+                .for_each(EventQueue::overrun);
         }
-        let mut free: Vec<_> =
-            self.queues.values_mut().filter(|it| it.bytes() > 0 && !it.is_pinned()).collect();
+        let mut free: Vec<_> = self
+            .queues
+            .values_mut()
+            .filter(|queue| queue.bytes() > 0 && !queue.is_pinned())
+            .collect();
         let mut free_bytes: usize = free.iter().map(|queue| queue.bytes()).sum();
-        while let Some(((_, at), queue)) =
-            free.iter_mut().filter_map(|it| Some((it.oldest()?, it))).min_by_key(|(it, _)| *it)
+        while let Some(((_, at), queue)) = free
+            .iter_mut()
+            .filter_map(|queue| Some((queue.oldest()?, queue)))
+            .min_by_key(|(oldest, _)| *oldest)
         {
             let reason = if bytes >= limit(bytes) || free_bytes > limit(bytes) / 2 {
                 DropReason::Size
@@ -380,7 +391,7 @@ impl ShardBacklog {
     pub(super) fn oldest(&self) -> Sequence {
         let Checkpoint { session, sequence } = self.taken;
         let waits =
-            self.queues.values().filter_map(|it| it.waits_at(session, Checkpoint::default()));
+            self.queues.values().filter_map(|queue| queue.waits_at(session, Checkpoint::default()));
         waits.fold(sequence, Sequence::min)
     }
 
@@ -398,7 +409,12 @@ impl ShardBacklog {
         }
         let unhandled: BTreeSet<_> = self.queues.values().flat_map(EventQueue::unhandled).collect();
         let is_done = |sequence| !unhandled.contains(&Checkpoint { sequence, ..self.taken });
-        self.recent.iter().copied().skip(1).filter(|it| *it > checkpoint && is_done(*it)).collect()
+        self.recent
+            .iter()
+            .copied()
+            .skip(1)
+            .filter(|sequence| *sequence > checkpoint && is_done(*sequence))
+            .collect()
     }
 
     /// Sends nothing until [`Self::resume`].
@@ -493,6 +509,6 @@ fn queues(
     now: Instant,
 ) -> BTreeMap<u32, EventQueue> {
     BotShard::of_shard(total, (shard, shards))
-        .map(|it| (it.index, EventQueue::new(it, now)))
+        .map(|bot_shard| (bot_shard.index, EventQueue::new(bot_shard, now)))
         .collect()
 }

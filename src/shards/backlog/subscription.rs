@@ -73,6 +73,6 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.change(|queue, now| queue.leave(self.id, now));
-        self.shared.lock().end_former(|it| it.id() == self.id, Instant::now());
+        self.shared.lock().end_former(|former| former.id() == self.id, Instant::now());
     }
 }

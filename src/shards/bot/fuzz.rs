@@ -36,9 +36,13 @@ pub fn payload(text: &str) {
 
     let data = within.unwrap_or_default();
     if let Some(DispatchEvent::MessageCreate(quick)) = one_pass::message_create(data) {
-        assert!(serde_json::from_str::<MessageCreate>(data).ok().is_none_or(|it| it == *quick));
+        assert!(
+            serde_json::from_str::<MessageCreate>(data).ok().is_none_or(|parsed| parsed == *quick)
+        );
     }
     if let Some(DispatchEvent::GuildCreate(quick)) = one_pass::guild_create(data) {
-        assert!(serde_json::from_str::<GuildCreate>(data).ok().is_none_or(|it| it == *quick));
+        assert!(
+            serde_json::from_str::<GuildCreate>(data).ok().is_none_or(|parsed| parsed == *quick)
+        );
     }
 }

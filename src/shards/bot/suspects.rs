@@ -47,8 +47,9 @@ impl Suspects {
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
     pub(crate) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
-        let is_suspect =
-            |place: &EventIdentity| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
+        let is_suspect = |place: &EventIdentity| {
+            self.deaths.get(place).is_some_and(|deaths| *deaths >= DEATHS_MAX)
+        };
         let suspects = waiting.filter(is_suspect).count();
         (suspects > 0).then(|| suspects.div_ceil(GROUPS).max(GROUP_MIN))
     }

@@ -150,7 +150,7 @@ impl Autopilot {
     /// The learner that becomes the next voter.
     fn candidate(&self, now: Moment, sight: &MembersView<'_>) -> Option<NodeId> {
         let learners = sight.members.learners.iter().copied();
-        let stays = |id: &NodeId| sight.nodes.get(id).is_some_and(|it| it.drain == Drain::No);
+        let stays = |id: &NodeId| sight.nodes.get(id).is_some_and(|node| node.drain == Drain::No);
         let stable =
             |id: &NodeId| self.stable.get(id).is_some_and(|since| now.since(*since) >= STABLE);
         learners.filter(stays).find(stable)

@@ -67,7 +67,8 @@ async fn plan(
     let (began, mut had_host) = (Instant::now(), true);
     while !matches!(timeout_at(raft.beat().next(PLAN_EVERY), changes.changed()).await, Ok(Err(_))) {
         let state = changes.borrow().clone();
-        if !lease.holds() || raft.write_under_way().is_some_and(|it| it >= STALLED_FROM) {
+        if !lease.holds() || raft.write_under_way().is_some_and(|duration| duration >= STALLED_FROM)
+        {
             memory.excuse(began.elapsed());
         }
         memory.hear(exchange(memory.last_start()));
@@ -98,13 +99,13 @@ fn are_all_hosts_lost(state: &State) -> bool {
 }
 
 fn log(state: &State, step: CopyStep) {
-    let name = |node: NodeId| state.nodes().get(&node).map(|it| it.name.as_str());
+    let name = |node: NodeId| state.nodes().get(&node).map(|node| node.name.as_str());
     match step {
         CopyStep::Start(node, bot_shard, reason) => {
-            let mut others = state.copies().placed.values().filter(|it| !it.is_stopping);
+            let mut others = state.copies().placed.values().filter(|copy| !copy.is_stopping);
             let late =
-                others.find(|it| it.bot_shard == bot_shard && reason == StartReason::Missing);
-            let bot_shard = bot_shard.map(|it| it.to_string());
+                others.find(|copy| copy.bot_shard == bot_shard && reason == StartReason::Missing);
+            let bot_shard = bot_shard.map(|bot_shard| bot_shard.to_string());
             if let Some(late) = late {
                 warn!(
                     on = name(late.node),
@@ -115,12 +116,14 @@ fn log(state: &State, step: CopyStep) {
         }
         CopyStep::Stop(id) | CopyStep::Fail(id) => {
             let copy = &state.copies().placed[&id];
-            let (bot_shard, failed_starts) =
-                (copy.bot_shard.map(|it| it.to_string()), copy.report.ends_since_ready);
+            let (bot_shard, failed_starts) = (
+                copy.bot_shard.map(|bot_shard| bot_shard.to_string()),
+                copy.report.ends_since_ready,
+            );
             info!(on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
         }
         CopyStep::Resize(total) => {
-            let copies = total.map_or(1, |it| it.get());
+            let copies = total.map_or(1, |total| total.get());
             info!(copies, "the nodes agree on another --bot-shards");
         }
         CopyStep::Forget(_) => {}

@@ -105,7 +105,8 @@ impl MembershipChanges {
 }
 
 fn log_change(change: &MembershipChange, state: &State) {
-    let name = |id: &_| state.nodes().get(id).map_or_else(|| format!("{id}"), |it| it.name.clone());
+    let name =
+        |id: &_| state.nodes().get(id).map_or_else(|| format!("{id}"), |node| node.name.clone());
     match change {
         MembershipChange::Voters(voters) => {
             let voters = voters.iter().map(name).collect::<Vec<_>>().join(", ");

@@ -355,7 +355,8 @@ mod tests {
         let (control, _handles) = LeaderLoop::new(&Voter::start(raft, boot, lease, None), options);
         tokio::spawn(control.run(CancellationToken::new()));
 
-        let present = states.wait_for(|it| it.nodes()[&node].presence == NodePresence::Present);
+        let present =
+            states.wait_for(|state| state.nodes()[&node].presence == NodePresence::Present);
         assert!(timeout(Timing::LAN.ttl, present).await.is_ok());
     }
 }

@@ -89,7 +89,7 @@ impl HeldCommands {
             None => Err(UNKNOWN_WEBHOOK),
         };
         // A client that still writes would see a broken pipe instead of the refusal.
-        while answer.is_err() && body.frame().await.is_some_and(|it| it.is_ok()) {}
+        while answer.is_err() && body.frame().await.is_some_and(|result| result.is_ok()) {}
         answer.unwrap_or_else(refusal)
     }
 
@@ -122,7 +122,8 @@ impl HeldCommands {
 
     /// Whether the handler of the command with this note has answered, and seems to have finished.
     pub(super) fn has_finished(&self, note: u64, now: Instant) -> bool {
-        let finished_at = self.record(note).and_then(|it| it.progress.try_lock().ok()?.finished_at);
+        let finished_at =
+            self.record(note).and_then(|record| record.progress.try_lock().ok()?.finished_at);
         finished_at.is_some_and(|at| now >= at)
     }
 
@@ -152,13 +153,13 @@ impl HeldCommands {
         // 1. Find the record.
         let (token, call) = call_of(&head.method, segments).ok_or(UNKNOWN_WEBHOOK)?;
         let shared = note_of(token).and_then(|note| self.record(note));
-        let shared = shared.filter(|it| it.marked_token == token).ok_or(UNKNOWN_WEBHOOK)?;
+        let shared = shared.filter(|record| record.marked_token == token).ok_or(UNKNOWN_WEBHOOK)?;
         if call == BotCall::Callback {
             shared.called_back.cancel();
         }
         // 2. Read the body.
         let text =
-            |name| head.headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+            |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (length, content_type) = (text("content-length"), text("content-type"));
         let is_chunked = head.headers.contains_key(header::TRANSFER_ENCODING);
         let length = length.parse().unwrap_or(if is_chunked { UPLOAD_BYTES_MAX } else { 0 });
@@ -170,7 +171,7 @@ impl HeldCommands {
         let (json, files) = body::read(content_type, whole(body).await?).await.ok_or(MALFORMED)?;
         let query = head.uri.query().unwrap_or_default().to_ascii_lowercase();
         let with_response =
-            query.split('&').any(|it| matches!(it, "with_response=true" | "with_response=1"));
+            query.split('&').any(|pair| matches!(pair, "with_response=true" | "with_response=1"));
         // 3. Translate in a task, so that the record follows Discord even if the client leaves.
         let (this, request) = (self.clone(), BotRequest { call, json, files, with_response });
         let task = self.0.tasks.spawn(async move {
@@ -279,7 +280,7 @@ fn json_of(body: &Bytes) -> Value {
 
 /// A library would apply a follow-up's limits to all callbacks.
 fn remove_rate_limits(headers: &mut HeaderMap) {
-    let names = headers.keys().filter(|it| it.as_str().starts_with("x-ratelimit-"));
+    let names = headers.keys().filter(|name| name.as_str().starts_with("x-ratelimit-"));
     for name in names.cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -52,14 +52,15 @@ fn with_message(raw: &str, present: &Value) -> Option<Arc<String>> {
 /// Whether the component that was used is among these, at any depth, is enabled, and has the chosen options.
 fn offers(components: &Value, used: &Value) -> bool {
     if let Some(list) = components.as_array() {
-        return list.iter().any(|it| offers(it, used));
+        return list.iter().any(|component| offers(component, used));
     }
     let Some(fields) = components.as_object() else { return false };
     if components["custom_id"] != used["custom_id"] {
-        return fields.values().any(|it| offers(it, used));
+        return fields.values().any(|value| offers(value, used));
     }
     let mut chosen = used["values"].as_array().into_iter().flatten();
-    let has_chosen =
-        |options: &Vec<Value>| chosen.all(|value| options.iter().any(|it| it["value"] == *value));
+    let has_chosen = |options: &Vec<Value>| {
+        chosen.all(|value| options.iter().any(|option| option["value"] == *value))
+    };
     components["disabled"] != true && components["options"].as_array().is_none_or(has_chosen)
 }

@@ -82,9 +82,9 @@ impl Interaction {
         let interaction = Self {
             id: d.id.parse().ok()?,
             application: d.application_id.parse().ok()?,
-            user: d.member.map(|it| it.user).or(d.user)?.id.parse().ok()?,
+            user: d.member.map(|member| member.user).or(d.user)?.id.parse().ok()?,
             is_component: d.kind == COMPONENT,
-            source: d.message.and_then(|it| it.id.parse().ok()),
+            source: d.message.and_then(|message| message.id.parse().ok()),
             token: d.token,
         };
         (is_usable && (is_command || interaction.is_component)).then_some(interaction)
@@ -120,7 +120,7 @@ impl HeldInteraction {
     /// The payload with the marked token.
     pub(super) fn mark(&self, raw: &str) -> String {
         let [real, marked] =
-            [&self.interaction.token, &self.marked_token()].map(|it| format!("\"{it}\""));
+            [&self.interaction.token, &self.marked_token()].map(|token| format!("\"{token}\""));
         raw.replace(&real, &marked)
     }
 }
@@ -129,7 +129,7 @@ impl HeldInteraction {
 pub fn is_marked(path: &str) -> bool {
     let mut segments = path.split('/');
     path.contains(MARK)
-        && segments.any(|it| matches!(it, "interactions" | "webhooks"))
+        && segments.any(|segment| matches!(segment, "interactions" | "webhooks"))
         && segments.nth(1).is_some_and(|token| token.starts_with(MARK))
 }
 

@@ -25,7 +25,7 @@ pub(super) fn write_value(value: &Value) -> String {
     {
         return text.to_owned();
     }
-    let fields = fields.iter().map(|(key, it)| format!("{}:{}", json!(key), write_value(it)));
+    let fields = fields.iter().map(|(key, value)| format!("{}:{}", json!(key), write_value(value)));
     format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
 }
 

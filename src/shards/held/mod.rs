@@ -186,7 +186,7 @@ impl HeldCommands {
 
     /// Logs the outcomes since the last line, if that is long enough ago.
     pub(crate) fn log(&self, now: Instant) {
-        let totals = self.0.outcomes.each_ref().map(|it| it.load(Relaxed));
+        let totals = self.0.outcomes.each_ref().map(|counter| counter.load(Relaxed));
         let mut logged = self.0.logged.lock().unpoisoned();
         if totals != logged.1 && logged.0.is_none_or(|at| now >= at + LOG_EVERY) {
             let news: [u64; 5] = std::array::from_fn(|nth| totals[nth] - logged.1[nth]);

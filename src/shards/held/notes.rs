@@ -142,7 +142,7 @@ impl HeldCommands {
 
     /// Sends a request once. Returns the body of a successful answer.
     async fn send_own(&self, request: Request<Bytes>) -> Option<Value> {
-        let answer = self.ask(request).await.filter(|it| it.status().is_success())?;
+        let answer = self.ask(request).await.filter(|answer| answer.status().is_success())?;
         Some(serde_json::from_slice(answer.body()).unwrap_or_default())
     }
 

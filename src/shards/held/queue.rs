@@ -96,8 +96,10 @@ impl<T> CommandQueue<T> {
     /// Takes an interaction that the process gets without a note. Held clicks on its message wait for its handler.
     pub fn note_live(&mut self, raw: &str, now: Instant) {
         let click = if self.unwritten.is_empty() { None } else { Interaction::read(raw) };
-        let Some(source) = click.and_then(|it| it.source) else { return };
-        for command in self.unwritten.values_mut().filter(|it| it.source() == Some(source)) {
+        let Some(source) = click.and_then(|click| click.source) else { return };
+        for command in
+            self.unwritten.values_mut().filter(|command| command.source() == Some(source))
+        {
             command.not_before = now + EDITS_WITHIN;
             command.reading = None;
         }
@@ -122,14 +124,17 @@ impl<T> CommandQueue<T> {
 
     /// Prepares a command for each free place. Returns the first one with its id, once that is prepared.
     fn prepare(&mut self, held: &HeldCommands, now: Instant) -> Option<(u64, PresentClick)> {
-        self.clicks.retain(|_, it| now < it.at + ANSWER_WITHIN);
+        self.clicks.retain(|_, click| now < click.at + ANSWER_WITHIN);
         let has_caught_up = self.closed_at.is_none_or(|at| now >= at + DEFERRED_EDITS_WITHIN);
         let mut seen = BTreeSet::new();
         let due = self.unwritten.iter_mut().filter(|(id, command)| {
             let has_turn = |source: u64| {
                 has_caught_up
                     && seen.insert(source)
-                    && self.clicks.get(&source).is_none_or(|it| it.lets_follow(**id, held, now))
+                    && self
+                        .clicks
+                        .get(&source)
+                        .is_none_or(|click| click.lets_follow(**id, held, now))
             };
             command.source().is_none_or(has_turn)
                 && (command.not_before..command.deadline).contains(&now)
@@ -144,10 +149,11 @@ impl<T> CommandQueue<T> {
 
     /// Removes and returns the events that have left their places, or have expired.
     pub fn take_finished(&mut self, held: &HeldCommands, now: Instant) -> Vec<T> {
-        let left =
-            self.places.extract_if(.., |it| it.called_back.is_cancelled() || now >= it.until);
-        let mut finished: Vec<T> = left.map(|it| it.event).collect();
-        for (_, expired) in self.unwritten.extract_if(.., |_, it| now >= it.deadline) {
+        let left = self
+            .places
+            .extract_if(.., |place| place.called_back.is_cancelled() || now >= place.until);
+        let mut finished: Vec<T> = left.map(|place| place.event).collect();
+        for (_, expired) in self.unwritten.extract_if(.., |_, command| now >= command.deadline) {
             held.give_up(expired.interaction, HoldOutcome::Expired, Note::Expired);
             finished.push(expired.event);
         }
@@ -167,15 +173,15 @@ impl<T> CommandQueue<T> {
     pub fn close(&mut self, now: Instant) -> (Vec<T>, Vec<T>) {
         self.closed_at = Some(now);
         let unwritten = std::mem::take(&mut self.unwritten);
-        let written = self.places.drain(..).map(|it| it.event).collect();
-        (written, unwritten.into_values().map(|it| it.event).collect())
+        let written = self.places.drain(..).map(|place| place.event).collect();
+        (written, unwritten.into_values().map(|command| command.event).collect())
     }
 
     /// Waits until [`Self::take_finished`] frees a place. Cancel safe.
     pub async fn place_freed(&self) {
         let Some(oldest) = self.places.first() else { return pending().await };
         let callbacks: Vec<_> =
-            self.places.iter().map(|it| Box::pin(it.called_back.cancelled())).collect();
+            self.places.iter().map(|place| Box::pin(place.called_back.cancelled())).collect();
         drop(timeout_at(oldest.until, select_all(callbacks)).await);
     }
 }

@@ -71,7 +71,7 @@ impl WaitingCommands {
 
     /// The guild of each held command.
     pub(crate) fn guilds(&self) -> impl Iterator<Item = Option<GuildId>> {
-        self.commands.values().map(|it| it.command.guild)
+        self.commands.values().map(|kept| kept.command.guild)
     }
 
     /// How long the bot may be away before nothing is held any more.
@@ -106,10 +106,13 @@ impl WaitingCommands {
     /// Answers an interaction of any age with a notice, if its user has a held one.
     pub(crate) fn refuse_repeat(&self, raw: &str, at: Instant, now: Instant) -> Offer {
         let interaction = if self.is_empty() { None } else { self.read(raw, now) };
-        interaction.filter(|it| self.has_user(it.user)).map_or(Offer::Declined, |repeat| {
-            self.held.refuse(repeat, at);
-            Offer::Taken
-        })
+        interaction.filter(|interaction| self.has_user(interaction.user)).map_or(
+            Offer::Declined,
+            |repeat| {
+                self.held.refuse(repeat, at);
+                Offer::Taken
+            },
+        )
     }
 
     /// Returns the commands that must be sent now. `claim_of` names the latest claim on a guild's bot shard, and says
@@ -145,7 +148,10 @@ impl WaitingCommands {
     /// The entry node is done with these events. Their users may send further commands.
     pub(crate) fn handled(&mut self, events: &[Checkpoint]) {
         for position in events {
-            if self.commands.get(position).is_some_and(|it| matches!(it.stage, KeptStage::Sent(_)))
+            if self
+                .commands
+                .get(position)
+                .is_some_and(|kept| matches!(kept.stage, KeptStage::Sent(_)))
             {
                 self.commands.remove(position);
             }
@@ -155,18 +161,18 @@ impl WaitingCommands {
     /// The entry node of this claim has not written this event, and never will.
     pub(crate) fn take_back(&mut self, position: Checkpoint, claim: Epoch) {
         let kept = self.commands.get_mut(&position);
-        if let Some(kept) = kept.filter(|it| it.stage == KeptStage::Sent(claim)) {
+        if let Some(kept) = kept.filter(|kept| kept.stage == KeptStage::Sent(claim)) {
             kept.stage = KeptStage::Ready;
         }
     }
 
     fn read(&self, raw: &str, now: Instant) -> Option<Interaction> {
         let (clock, own) = (&self.held.0.clock, now.saturating_duration_since(self.since));
-        Interaction::read(raw).filter(|it| clock.is_younger_than(it.id, own, now))
+        Interaction::read(raw).filter(|interaction| clock.is_younger_than(interaction.id, own, now))
     }
 
     fn has_user(&self, user: u64) -> bool {
-        self.commands.values().any(|it| it.user == user)
+        self.commands.values().any(|kept| kept.user == user)
     }
 }
 

@@ -109,7 +109,7 @@ impl PermitServer {
     fn queue(&self, node: NodeId, shards: &[ShardId]) {
         // A node that was cut off may still ask for shards that it has lost. It must not get their owners' permits.
         let state = Arc::clone(&self.raft.states().borrow());
-        let is_own = |id: &ShardId| state.shard(*id).is_some_and(|it| it.is_owned_by(node));
+        let is_own = |id: &ShardId| state.shard(*id).is_some_and(|shard| shard.is_owned_by(node));
         let named: BTreeSet<_> = shards.iter().copied().filter(is_own).collect();
         let mut nodes = self.nodes();
         let places = nodes.entry(node).or_default();

@@ -40,7 +40,9 @@ pub(super) fn among(state: &State, guilds: &[GuildId]) -> Option<Vec<ListedGuild
     let (total, mut found) = (state.cluster_config()?.total, Vec::new());
     for guild in guilds {
         let known = state.guild_counts().get(&shard_for_guild(*guild, total))?.guilds();
-        found.extend(known.binary_search_by_key(guild, |it| it.guild).map(|at| listed(known[at])));
+        found.extend(
+            known.binary_search_by_key(guild, |guild| guild.guild).map(|at| listed(known[at])),
+        );
     }
     Some(found)
 }
@@ -50,7 +52,8 @@ pub(super) fn page(state: &State, after: Option<GuildId>, limit: usize) -> Optio
     let lists = shards.map(|shard| Some(state.guild_counts().get(&shard)?.guilds()));
     let lists: Vec<_> = lists.collect::<Option<_>>()?;
     let head = |list: usize, at: usize| Some(Reverse((lists[list].get(at)?.guild, list, at)));
-    let first = |list: usize| head(list, lists[list].partition_point(|it| Some(it.guild) <= after));
+    let first =
+        |list: usize| head(list, lists[list].partition_point(|guild| Some(guild.guild) <= after));
     let mut heads: BinaryHeap<_> = (0..lists.len()).filter_map(first).collect();
     let mut guilds = Vec::new();
     while guilds.len() < limit
@@ -59,7 +62,7 @@ pub(super) fn page(state: &State, after: Option<GuildId>, limit: usize) -> Optio
         guilds.push(listed(lists[list][at]));
         heads.extend(head(list, at + 1));
     }
-    let members = lists.iter().copied().flatten().filter_map(|it| it.members);
+    let members = lists.iter().copied().flatten().filter_map(|guild| guild.members);
     Some(GuildPage {
         next: if heads.is_empty() { None } else { guilds.last().map(|last| last.id) },
         guilds,

@@ -38,8 +38,8 @@ pub(super) fn serve(
         let shared = Arc::clone(&shared);
         async move {
             let (states, reads) = &*shared;
-            let query =
-                GuildQuery::decode(&data).map_err(|it| Failure::Undecodable(it.to_string()))?;
+            let query = GuildQuery::decode(&data)
+                .map_err(|error| Failure::Undecodable(error.to_string()))?;
             // Without a connection, an administrator may have been demoted unnoticed.
             let copy = copy.filter(|(_, is_connected)| *is_connected || query.may_be_stale);
             // After this failure, the sender tries again until its deadline.
@@ -94,5 +94,6 @@ pub(super) fn has_outage(guild: &str) -> bool {
     // Searching the text is much faster than parsing it, and rules out nearly all guilds.
     let mut values =
         memmem::find_iter(guild.as_bytes(), FIELD).map(|at| &guild[at + FIELD.len()..]);
-    values.any(|it| !it.starts_with(":false")) && availability(guild) == Availability::Unavailable
+    values.any(|value| !value.starts_with(":false"))
+        && availability(guild) == Availability::Unavailable
 }

@@ -124,7 +124,7 @@ pub(super) fn of(
     let roles = guild
         .roles
         .iter()
-        .filter(|it| it.id == guild.id.cast::<RoleMarker>() || member.roles.contains(&it.id));
+        .filter(|role| role.id == guild.id.cast::<RoleMarker>() || member.roles.contains(&role.id));
     let mut allowed: Permissions = roles.map(|role| role.permissions).collect();
     if member.user.id == guild.owner_id || allowed.contains(Permissions::ADMINISTRATOR) {
         return Ok(guild.all_permissions());
@@ -161,12 +161,12 @@ impl GuildRules {
     /// The known permissions, and the later ones that this guild uses.
     fn all_permissions(&self) -> Permissions {
         let overwrites =
-            self.channels.iter().flat_map(|it| it.permission_overwrites.iter().flatten());
+            self.channels.iter().flat_map(|channel| channel.permission_overwrites.iter().flatten());
         let used = self
             .roles
             .iter()
-            .map(|it| it.permissions)
-            .chain(overwrites.map(|it| it.allow | it.deny));
+            .map(|role| role.permissions)
+            .chain(overwrites.map(|overwrite| overwrite.allow | overwrite.deny));
         used.chain([Permissions::all(), SET_VOICE_CHANNEL_STATUS]).collect()
     }
 }
@@ -178,17 +178,19 @@ fn overwritten(
     member: &MemberRoles,
     channel: &ChannelRules,
 ) -> Permissions {
-    let rank = |it: &Overwrite| match it.kind {
-        PermissionOverwriteType::Role if it.id.get() == guild.id.get() => Some(0),
-        PermissionOverwriteType::Role => member.roles.contains(&it.id.cast()).then_some(1),
-        PermissionOverwriteType::Member => (it.id.get() == member.user.id.get()).then_some(2),
+    let rank = |overwrite: &Overwrite| match overwrite.kind {
+        PermissionOverwriteType::Role if overwrite.id.get() == guild.id.get() => Some(0),
+        PermissionOverwriteType::Role => member.roles.contains(&overwrite.id.cast()).then_some(1),
+        PermissionOverwriteType::Member => {
+            (overwrite.id.get() == member.user.id.get()).then_some(2)
+        }
         _ => None,
     };
     for wanted in 0..3 {
         let all = channel.permission_overwrites.iter().flatten();
-        let ranked = all.filter(|it| rank(it) == Some(wanted));
-        allowed -= ranked.clone().map(|it| it.deny).collect::<Permissions>();
-        allowed |= ranked.map(|it| it.allow).collect::<Permissions>();
+        let ranked = all.filter(|overwrite| rank(overwrite) == Some(wanted));
+        allowed -= ranked.clone().map(|overwrite| overwrite.deny).collect::<Permissions>();
+        allowed |= ranked.map(|overwrite| overwrite.allow).collect::<Permissions>();
     }
     allowed
 }

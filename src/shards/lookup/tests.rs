@@ -204,7 +204,7 @@ async fn discords_answer_is_used_briefly_and_few_members_are_waited_for() {
 
     let flood = join_all((0..fetch::WAITING_MAX + 5).map(ask)).await;
 
-    assert_eq!(flood.iter().filter(|it| it.is_err()).count(), 5);
+    assert_eq!(flood.iter().filter(|result| result.is_err()).count(), 5);
     assert!(ask(0).await.is_ok() && requests() == fetch::WAITING_MAX);
     sleep(fetch::KEPT_FOR).await;
     assert!(ask(0).await.is_ok() && requests() == fetch::WAITING_MAX + 1);

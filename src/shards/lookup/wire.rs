@@ -68,7 +68,7 @@ pub(super) fn read_answer(bytes: &[u8]) -> Result<Option<String>, LookupError> {
     match codec::decode(VERSION, bytes).map_err(|error| unavailable(error.to_string()))? {
         OwnerAnswer::Json(json) => Ok(Some(json)),
         OwnerAnswer::Packed(packed) => {
-            unpack(&packed).map(Some).map_err(|it| unavailable(it.to_string()))
+            unpack(&packed).map(Some).map_err(|error| unavailable(error.to_string()))
         }
         OwnerAnswer::UnknownGuild => Err(LookupError::UnknownGuild),
         OwnerAnswer::MemberNotKept => Ok(None),

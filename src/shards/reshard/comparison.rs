@@ -183,10 +183,11 @@ impl Comparison {
             available = available.or(answer.available);
             for mut sample in answer.shards {
                 let id = sample.shard;
-                if state.shard(id).and_then(|it| it.epoch()) != Some(sample.epoch) {
+                if state.shard(id).and_then(|shard| shard.epoch()) != Some(sample.epoch) {
                     continue;
                 }
-                let place = |it: &ShardSample| (it.run, it.taken.session, it.before);
+                let place =
+                    |sample: &ShardSample| (sample.run, sample.taken.session, sample.before);
                 if before.get(&id).map(place) != Some(place(&sample)) {
                     restarted = Some(Problem::Restarted(id));
                 }
@@ -217,7 +218,7 @@ impl Comparison {
             self.pairing = Pairing::default();
             self.pairs_since = asked;
         } else if let Some(problem) =
-            unpaired.filter(|it| !self.options.allows_repeats || it.risks_loss())
+            unpaired.filter(|problem| !self.options.allows_repeats || problem.risks_loss())
         {
             self.fail(problem, asked);
         } else if let Some(problem) =
@@ -247,7 +248,7 @@ impl Comparison {
         let problem = self.problem_of(&late.or(refused)?);
         self.problem
             .clone()
-            .filter(|it| is_late && matches!(it, Problem::Late(..)))
+            .filter(|problem| is_late && matches!(problem, Problem::Late(..)))
             .or(Some(problem))
     }
 
@@ -297,8 +298,11 @@ impl Comparison {
                 }
             },
             &mut Stage::Confirming { until, .. } => {
-                let late = self.pairing.open_events().find(|it| it.late_by.is_some());
-                match late.map(|it| self.problem_of(it)).or_else(|| silent.map(Problem::Unprobed)) {
+                let late = self.pairing.open_events().find(|event| event.late_by.is_some());
+                match late
+                    .map(|event| self.problem_of(event))
+                    .or_else(|| silent.map(Problem::Unprobed))
+                {
                     None => return Some(Step::Pause),
                     Some(problem) if now >= until => self.fail(problem, now),
                     Some(_) => {}
@@ -310,10 +314,10 @@ impl Comparison {
 
     /// The shards that have not answered the last probe.
     fn unprobed(&self) -> impl Iterator<Item = ShardId> {
-        let silent = self.shards.values().filter(|it| {
-            it.probed != Some(self.probe) && !is_planted(PlantedFault::UnprobedSwitch)
+        let silent = self.shards.values().filter(|sample| {
+            sample.probed != Some(self.probe) && !is_planted(PlantedFault::UnprobedSwitch)
         });
-        silent.map(|it| it.shard)
+        silent.map(|sample| sample.shard)
     }
 
     /// Begins the probe with this number.
@@ -352,7 +356,7 @@ impl Comparison {
 
     fn shard_problem(&self, state: &State) -> Option<Problem> {
         state.all_shards().find_map(|(id, shard)| {
-            match self.shards.get(&id).map(|it| it.activity) {
+            match self.shards.get(&id).map(|sample| sample.activity) {
                 _ if shard.handoff().is_some() => Some(Problem::Moves(id)),
                 None | Some(ShardActivity::Unconnected) => Some(Problem::Unconnected(id)),
                 Some(ShardActivity::LacksGuilds) => Some(Problem::LacksGuilds(id)),
@@ -365,17 +369,19 @@ impl Comparison {
     /// The switch needs every old shard to have stopped, and that no event which they have delivered is still on its way
     /// to a new one.
     fn pause_problem(&mut self, state: &State, pause: LogIndex) -> Option<Problem> {
-        let mut live = self.shards.values().filter(|it| !it.shard.is_side());
-        if let Some(unsettled) = live.find(|it| it.activity != ShardActivity::Settled(pause)) {
+        let mut live = self.shards.values().filter(|sample| !sample.shard.is_side());
+        if let Some(unsettled) =
+            live.find(|sample| sample.activity != ShardActivity::Settled(pause))
+        {
             return Some(Problem::Unsettled(unsettled.shard));
         }
         if self.options.allows_repeats {
             return None;
         }
         let unpaired: Vec<_> =
-            self.pairing.open_events().filter(|it| !it.shard.is_side()).collect();
+            self.pairing.open_events().filter(|event| !event.shard.is_side()).collect();
         if self.tolerated() == 0 {
-            return unpaired.first().map(|it| self.problem_of(it));
+            return unpaired.first().map(|event| self.problem_of(event));
         }
         let Some(first) = unpaired.first() else { return self.replay_problem(state) };
         if let Stage::Paused { is_probing, .. } = &mut self.stage
@@ -387,13 +393,14 @@ impl Comparison {
             ..SKEW_KNOWN_FROM => PAIRED_WITHIN,
             _ => PAIRED_WITHIN.min(self.pairing.skew * 2 + SKEW_MARGIN),
         };
-        let awaited =
-            unpaired.iter().find(|it| it.late_by.is_some() || self.sampled < it.at + patience);
+        let awaited = unpaired
+            .iter()
+            .find(|event| event.late_by.is_some() || self.sampled < event.at + patience);
         // More than in the whole comparison are no accident.
         let refused =
             awaited.or_else(|| (unpaired.len() as u64 > self.tolerated()).then_some(first));
         refused
-            .map(|it| self.problem_of(it))
+            .map(|event| self.problem_of(event))
             .or_else(|| self.unprobed().find(|id| id.is_side()).map(Problem::Unprobed))
             .or_else(|| self.replay_problem(state))
     }
@@ -412,15 +419,15 @@ impl Comparison {
     fn switch(&self, pause: LogIndex) -> Switch {
         let open = self.pairing.open();
         let (side, live): (Vec<_>, Vec<_>) =
-            self.shards.values().partition(|it| it.shard.is_side());
-        let skipped = side.into_iter().map(|it| match open.get(&it.shard) {
+            self.shards.values().partition(|sample| sample.shard.is_side());
+        let skipped = side.into_iter().map(|sample| match open.get(&sample.shard) {
             Some(open) => {
                 let before_open = Sequence(open[0].0.saturating_sub(1));
-                SkippedEvents::new(before_open.max(self.pairing.last_paired(it.shard)), open)
+                SkippedEvents::new(before_open.max(self.pairing.last_paired(sample.shard)), open)
             }
-            None => SkippedEvents::new(it.taken.sequence, &[]),
+            None => SkippedEvents::new(sample.taken.sequence, &[]),
         });
-        let delivered = live.into_iter().map(|it| it.taken.sequence).collect();
+        let delivered = live.into_iter().map(|sample| sample.taken.sequence).collect();
         // The leader stamps it with its time.
         Switch { pause, delivered, skipped: skipped.collect(), at: UnixMillis::default() }
     }
@@ -435,5 +442,7 @@ fn intents_problem(state: &State) -> Option<Problem> {
 pub fn needs_other_intents(state: &State, intents: u64) -> Option<Problem> {
     let removed = state.cluster_config()?.intents & !intents;
     let mut processes = state.claims().granted().map(|claim| &claim.process);
-    processes.find(|it| it.intents & removed != 0).map(|it| Problem::NeedsIntents(it.bot_shard))
+    processes
+        .find(|process| process.intents & removed != 0)
+        .map(|process| Problem::NeedsIntents(process.bot_shard))
 }

@@ -23,7 +23,10 @@ impl GuildDifference {
         let mut all = Vec::new();
         for (shard, counts) in state.guild_counts() {
             all.extend(
-                counts.guilds().iter().map(|it| (it.guild, shard.is_side(), it.members.is_some())),
+                counts
+                    .guilds()
+                    .iter()
+                    .map(|guild| (guild.guild, shard.is_side(), guild.members.is_some())),
             );
         }
         all.sort_unstable();

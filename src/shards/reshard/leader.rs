@@ -162,7 +162,7 @@ impl Leading<'_> {
         within: Duration,
     ) -> Vec<(Instant, NodeSample)> {
         let owners: BTreeSet<_> =
-            state.all_shards().filter_map(|(_, it)| Some(it.assignment()?.node)).collect();
+            state.all_shards().filter_map(|(_, shard)| Some(shard.assignment()?.node)).collect();
         let request = comparison.request();
         let answers = self.resharder.ask(owners, &NodeRequest::NamedSample(request), within).await;
         let without_names = |(at, (sample, names)): (Instant, NamedSample)| {

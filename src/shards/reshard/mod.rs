@@ -104,12 +104,14 @@ impl Resharder {
     /// Why the shards must not change by themselves. Every running node has to agree.
     pub async fn objection(&self, state: &State, changes_total: bool) -> Option<String> {
         let counts = |objection: &str| changes_total || objection != FIXED_TOTAL;
-        if let Some(own) = (self.sampler.objection)().filter(|it| counts(it)) {
+        if let Some(own) = (self.sampler.objection)().filter(|objection| counts(objection)) {
             return Some(format!("this node {own}"));
         }
         let answers = self.ask_running::<Option<String>>(state, &NodeRequest::Objection).await;
         answers.into_iter().find_map(|(name, answer)| match answer {
-            Some(objection) => Some(format!("{name} {}", objection.filter(|it| counts(it))?)),
+            Some(objection) => {
+                Some(format!("{name} {}", objection.filter(|objection| counts(objection))?))
+            }
             // A resharding that has begun goes on through a failover.
             None => {
                 state.resharding().pending().is_none().then(|| format!("{name} does not answer"))

@@ -79,15 +79,15 @@ fn sample(
     names: &mut BTreeSet<String>,
 ) -> ShardSample {
     let (tapped, now) = (shard.tap.take(), Instant::now());
-    for name in tapped.events.iter().map(|it| it.name.as_str()) {
+    for name in tapped.events.iter().map(|event| event.name.as_str()) {
         if !names.contains(name) {
             names.insert(name.to_owned());
         }
     }
-    let events = tapped.events.iter().map(|it| SampledEvent {
-        fingerprint: it.fingerprint,
-        sequence: it.sequence,
-        age_ms: u16::try_from((now - it.at).as_millis()).unwrap_or(u16::MAX),
+    let events = tapped.events.iter().map(|event| SampledEvent {
+        fingerprint: event.fingerprint,
+        sequence: event.sequence,
+        age_ms: u16::try_from((now - event.at).as_millis()).unwrap_or(u16::MAX),
     });
     let activity = if shard.status.borrow().phase != ConnectionPhase::Connected {
         ShardActivity::Unconnected
@@ -139,7 +139,7 @@ async fn first_available(
         unavailable: Option<bool>,
     }
     let is_available = |data: String| {
-        serde_json::from_str(&data).is_ok_and(|it: Guild| it.unavailable != Some(true))
+        serde_json::from_str(&data).is_ok_and(|guild: Guild| guild.unavailable != Some(true))
     };
     for guild in guilds {
         for (_, shard) in running.iter().filter(|(id, _)| !id.is_side()) {

@@ -177,7 +177,7 @@ impl GuildCopySender {
 
     /// Publishes the number of complete copies, if it has changed. No frame may be unacknowledged.
     fn count(&self, standby: &StandbyStream) {
-        let complete = standby.copies.values().filter(|it| it.is_complete()).count();
+        let complete = standby.copies.values().filter(|copy| copy.is_complete()).count();
         self.complete.send_if_modified(|before| std::mem::replace(before, complete) != complete);
     }
 
@@ -267,7 +267,7 @@ impl StandbyStream {
         if now < self.paced || frame.is_full() {
             return;
         }
-        let Some((&shard, copy)) = self.copies.iter_mut().find(|(_, it)| it.sending.is_some())
+        let Some((&shard, copy)) = self.copies.iter_mut().find(|(_, copy)| copy.sending.is_some())
         else {
             return;
         };
@@ -290,7 +290,7 @@ impl StandbyStream {
 
     /// Adds a shard's changes, unless its guilds have not been sent completely.
     fn drain(&mut self, shard: ShardId, frame: &mut Frame) {
-        let Some(copy) = self.copies.get_mut(&shard).filter(|it| it.sending.is_none()) else {
+        let Some(copy) = self.copies.get_mut(&shard).filter(|copy| copy.sending.is_none()) else {
             return;
         };
         let mut is_lost = false;
@@ -340,7 +340,7 @@ impl StandbyStream {
     }
 
     fn wakes_at(&self) -> Instant {
-        let guilds = self.copies.values().any(|it| it.sending.is_some()).then_some(self.paced);
+        let guilds = self.copies.values().any(|copy| copy.sending.is_some()).then_some(self.paced);
         let soon = Instant::now() + RETRY;
         self.later.values().copied().chain(guilds).fold(soon, Instant::min)
     }

@@ -149,7 +149,7 @@ impl GuildCopyServer {
                     lists.get_or_insert_with(follow).note_offer();
                 }
             }
-            let broken = kept.extract_if(.., |_, it| it.is_broken());
+            let broken = kept.extract_if(.., |_, copy| copy.is_broken());
             taken.extend(broken.map(|(shard, _)| (shard, None)));
             let taken: ReceivedPositions = taken.into_iter().collect();
             if stream.send(&encode(&taken), FRAME_WITHIN).await.is_err() {

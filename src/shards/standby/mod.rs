@@ -109,10 +109,12 @@ impl GuildCopies {
         let others = others(state, self.me);
         self.standbys.retain(|node, _| others.contains(node));
         let serves = |node: &NodeId| {
-            let until = self.standbys.get(node).and_then(|it| *it.unserved_until.borrow());
+            let until =
+                self.standbys.get(node).and_then(|standby| *standby.unserved_until.borrow());
             until.is_none_or(|until| Instant::now() >= until)
         };
-        let stays = |node: &NodeId| state.nodes().get(node).is_some_and(|it| it.drain == Drain::No);
+        let stays =
+            |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.drain == Drain::No);
         let serving: Vec<_> = others.into_iter().filter(serves).filter(stays).collect();
         let mut wanted: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
         let mut alone = 0_usize;
@@ -122,7 +124,8 @@ impl GuildCopies {
                 wanted.entry(node).or_default().insert(shard);
             }
         }
-        let complete: usize = self.standbys.values().map(|it| *it.complete.borrow()).sum();
+        let complete: usize =
+            self.standbys.values().map(|standby| *standby.complete.borrow()).sum();
         gauge!("apolo_guild_copies_alone").set(alone.saturating_sub(complete) as f64);
         for node in wanted.keys() {
             if !self.standbys.contains_key(node) {

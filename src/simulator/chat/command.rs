@@ -22,10 +22,13 @@ const ON_USER: u64 = 2;
 pub(super) fn find(core: &SimulatorCore, name: &str, say: &Say) -> Option<Value> {
     let first = name.split(' ').next()?;
     let commands = offer(core);
-    let named =
-        commands.iter().filter(|it| it["name"] == if it["type"] == SLASH { first } else { name });
+    let named = commands
+        .iter()
+        .filter(|command| command["name"] == if command["type"] == SLASH { first } else { name });
     named
-        .max_by_key(|it| ((it["type"] == SLASH) == say.target.is_none(), id_of(&it["version"])))
+        .max_by_key(|command| {
+            ((command["type"] == SLASH) == say.target.is_none(), id_of(&command["version"]))
+        })
         .cloned()
 }
 
@@ -43,7 +46,8 @@ pub(super) fn interaction(room: &Room<'_>, name: &str, say: &Say) -> Result<Inte
         let target = say.target.clone().unwrap_or_else(|| owner_id().into());
         data["target_id"] = room.resolve(&["members"], &target, &mut data)?;
     } else {
-        let is_it = |it: &&Value| say.target.as_ref().is_none_or(|id| id_of(id) == id_of(it));
+        let is_it =
+            |message: &&Value| say.target.as_ref().is_none_or(|id| id_of(id) == id_of(message));
         let message = lock(&room.core.rest.messages).in_chat().find(is_it).cloned();
         let message = message.ok_or("the chat has no such message")?;
         data["target_id"] = message["id"].clone();
@@ -61,10 +65,10 @@ fn options(
     data: &mut Value,
 ) -> Result<Value, String> {
     let declared = elements(&parent["options"]);
-    let named = |name: &str| declared.iter().find(|it| it["name"] == name);
+    let named = |name: &str| declared.iter().find(|option| option["name"] == name);
     let nested = [option_type::SUB_COMMAND, option_type::SUB_COMMAND_GROUP].map(Some);
-    if declared.iter().any(|it| nested.contains(&it["type"].as_u64())) {
-        let names: Vec<_> = declared.iter().map(|it| text(&it["name"])).collect();
+    if declared.iter().any(|option| nested.contains(&option["type"].as_u64())) {
+        let names: Vec<_> = declared.iter().map(|option| text(&option["name"])).collect();
         let chosen = path.first().and_then(|name| named(name));
         let chosen =
             chosen.ok_or_else(|| format!("expected a subcommand: {}", names.join(", ")))?;
@@ -74,13 +78,13 @@ fn options(
     if let Some(word) = path.first() {
         return Err(format!("there is no subcommand `{word}`; values belong in the options"));
     }
-    if let Some(name) = say.options.keys().chain(&say.focused).find(|it| named(it).is_none()) {
+    if let Some(name) = say.options.keys().chain(&say.focused).find(|name| named(name).is_none()) {
         return Err(format!("there is no option `{name}`"));
     }
     let mut filled = Vec::new();
     for option in declared {
         let (name, kind) = (text(&option["name"]), &option["type"]);
-        let given = say.options.get(&name).filter(|it| !it.is_null());
+        let given = say.options.get(&name).filter(|value| !value.is_null());
         if say.focused.as_ref() == Some(&name) {
             let typed = given.map(text).unwrap_or_default();
             filled.push(json!({ "name": name, "type": kind, "value": typed, "focused": true }));
@@ -103,9 +107,10 @@ fn value(
 ) -> Result<Value, String> {
     let (typed, choices) = (text(given), elements(&option["choices"]));
     if !choices.is_empty() {
-        let values = choices.iter().map(|it| &it["value"]);
-        let is_it =
-            |it: &&Value| **it == typed || (it.is_number() && it.as_f64() == typed.parse().ok());
+        let values = choices.iter().map(|choice| &choice["value"]);
+        let is_it = |value: &&Value| {
+            **value == typed || (value.is_number() && value.as_f64() == typed.parse().ok())
+        };
         let chosen = values.clone().find(is_it).cloned();
         return chosen
             .ok_or_else(|| format!("expected one of {}", values.cloned().collect::<Value>()));
@@ -116,8 +121,11 @@ fn value(
             within(option, "value", number as f64).map(|()| number.into())
         }
         option_type::NUMBER => {
-            let number =
-                typed.parse::<f64>().ok().filter(|it| it.is_finite()).ok_or("expected a number")?;
+            let number = typed
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite())
+                .ok_or("expected a number")?;
             within(option, "value", number).map(|()| number.into())
         }
         option_type::BOOLEAN => {

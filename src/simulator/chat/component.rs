@@ -30,8 +30,8 @@ mod kind {
 pub(super) fn press(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Interaction, String> {
     let found = lock(&room.core.rest.messages)
         .in_chat()
-        .filter(|it| say.message_id.as_ref().is_none_or(|id| id_of(id) == id_of(it)))
-        .find_map(|it| Some((find(it, custom_id)?.clone(), it.clone())));
+        .filter(|message| say.message_id.as_ref().is_none_or(|id| id_of(id) == id_of(message)))
+        .find_map(|message| Some((find(message, custom_id)?.clone(), message.clone())));
     let (component, message) =
         found.ok_or_else(|| format!("no message has the component `{custom_id}`"))?;
     if component["disabled"] == true {
@@ -51,9 +51,9 @@ pub(super) fn press(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Inter
 pub(super) fn submit(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Interaction, String> {
     let shown = || {
         let transcript = room.core.chat.0.borrow();
-        let mut modals = transcript.entries.iter().filter(|it| it.kind == EntryKind::Modal);
-        let entry = modals.rfind(|it| it.data["custom_id"] == custom_id)?;
-        let turn = transcript.turns.iter().find(|it| entry.turn == Some(it.id.to_string()))?;
+        let mut modals = transcript.entries.iter().filter(|entry| entry.kind == EntryKind::Modal);
+        let entry = modals.rfind(|entry| entry.data["custom_id"] == custom_id)?;
+        let turn = transcript.turns.iter().find(|turn| entry.turn == Some(turn.id.to_string()))?;
         Some((entry.data.clone(), turn.clone()))
     };
     let (modal, turn) =
@@ -73,21 +73,25 @@ pub(super) fn submit(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Inte
 fn find<'a>(parent: &'a Value, custom_id: &str) -> Option<&'a Value> {
     let single = ["component", "accessory"].into_iter().filter_map(|key| parent.get(key));
     let mut children = elements(&parent["components"]).iter().chain(single);
-    children
-        .find_map(|it| if it["custom_id"] == custom_id { Some(it) } else { find(it, custom_id) })
+    children.find_map(|child| {
+        if child["custom_id"] == custom_id { Some(child) } else { find(child, custom_id) }
+    })
 }
 
 /// A part of a modal, as it comes back with the user's input.
 fn filled(room: &Room<'_>, part: &Value, say: &Say, data: &mut Value) -> Result<Value, String> {
     let mut answer = json!({ "type": part["type"], "id": part["id"] });
     if let Some(children) = part["components"].as_array() {
-        let children = children.iter().map(|it| filled(room, it, say, data));
+        let children = children.iter().map(|child| filled(room, child, say, data));
         answer["components"] = children.collect::<Result<_, _>>()?;
     } else if let Some(child) = part.get("component") {
         answer["component"] = filled(room, child, say, data)?;
     } else if let Some(name) = part["custom_id"].as_str() {
-        let given =
-            say.fields.as_ref().and_then(|it| it.get(name)).unwrap_or_else(|| &part["value"]);
+        let given = say
+            .fields
+            .as_ref()
+            .and_then(|fields| fields.get(name))
+            .unwrap_or_else(|| &part["value"]);
         let (key, value) =
             input(room, part, given, data).map_err(|why| format!("field `{name}`: {why}"))?;
         answer["custom_id"] = name.into();
@@ -139,7 +143,9 @@ fn chosen(
         kind::ROLE_SELECT => room.resolve(&["roles"], value, data),
         kind::MENTIONABLE_SELECT => room.resolve(&["members", "roles"], value, data),
         kind::CHANNEL_SELECT => room.resolve(&["channels"], value, data),
-        _ if options.iter().any(|it| text(&it["value"]) == text(value)) => Ok(text(value).into()),
+        _ if options.iter().any(|option| text(&option["value"]) == text(value)) => {
+            Ok(text(value).into())
+        }
         _ => Err(format!("the menu has no option {value}")),
     };
     values.iter().map(one).collect()

@@ -72,7 +72,7 @@ impl ChatLink {
     /// Adds a line to the chat, in the colour of one of the dashboard's states.
     pub fn note(&self, state: &str, text: &str) {
         let note = json!({ "text": text, "state": state });
-        self.core.chat.0.send_modify(|it| it.push(EntryKind::Note, note, None));
+        self.core.chat.0.send_modify(|transcript| transcript.push(EntryKind::Note, note, None));
     }
 
     /// The warnings since the last call, for the terminal.

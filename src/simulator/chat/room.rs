@@ -61,7 +61,7 @@ impl<'a> Room<'a> {
         let (list, mut object) = found
             .ok_or_else(|| format!("{wanted} is not among the guild's {}", lists.join(" or ")))?;
         let id = id_of(&object).unwrap_or(0).to_string();
-        if let Some(user) = object.as_object_mut().and_then(|it| it.remove("user")) {
+        if let Some(user) = object.as_object_mut().and_then(|fields| fields.remove("user")) {
             data["resolved"]["users"][&id] = user;
         }
         data["resolved"][list][&id] = object;
@@ -70,9 +70,9 @@ impl<'a> Room<'a> {
 
     /// An object with the fields that it has in interactions.
     fn find(&self, list: &str, wanted: &Value) -> Option<Value> {
-        let is_it = |it: &&Value| {
-            id_of(it) == id_of(wanted)
-                || it.get("name").or_else(|| it["user"].get("username")) == Some(wanted)
+        let is_it = |object: &&Value| {
+            id_of(object) == id_of(wanted)
+                || object.get("name").or_else(|| object["user"].get("username")) == Some(wanted)
         };
         let mut object = elements(&self.guild[list]).iter().find(is_it)?.clone();
         let is_admin = [owner_id(), self.bot()].map(Some).contains(&id_of(&object));
@@ -117,11 +117,11 @@ impl<'a> Room<'a> {
         let mentioned = |list: &str, sign| {
             elements(&self.guild[list])
                 .iter()
-                .filter(move |it| id_of(it).is_some_and(|id| names(sign, id)))
+                .filter(move |object| id_of(object).is_some_and(|id| names(sign, id)))
         };
         message["content"] = content.into();
         message["mentions"] = mentioned("members", "").cloned().map(as_mention).collect();
-        message["mention_roles"] = mentioned("roles", "&").map(|it| it["id"].clone()).collect();
+        message["mention_roles"] = mentioned("roles", "&").map(|role| role["id"].clone()).collect();
         message["mention_everyone"] = content.contains("@everyone").into();
         lock(&self.core.rest.messages).keep(&message, place, None);
         self.core.chat.begin(Turn::new(id, TurnKind::Message, channel), message.clone());
@@ -177,7 +177,8 @@ impl<'a> Room<'a> {
 
 /// Turns a member with a user into a user with a member.
 fn as_mention(mut member: Value) -> Value {
-    let mut user = member.as_object_mut().and_then(|it| it.remove("user")).unwrap_or_default();
+    let mut user =
+        member.as_object_mut().and_then(|fields| fields.remove("user")).unwrap_or_default();
     user["member"] = member;
     user
 }

@@ -60,10 +60,11 @@ pub(crate) fn router(core: &Arc<SimulatorCore>) -> Router<Arc<SimulatorCore>> {
 
 /// A browser names the page's origin in each POST, so a POST without one comes from a script.
 async fn refuse_other_sites(State(core): Core, request: Request, next: Next) -> Response {
-    let host = request.headers().get(header::HOST).and_then(|it| it.to_str().ok()).unwrap_or("");
+    let host =
+        request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("");
     let is_allowed = match request.headers().get(header::ORIGIN) {
         Some(origin) => {
-            let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
+            let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
             origin.is_some_and(|(_, origin)| origin == host) && core.edge.is_own_host(host)
         }
         None => request.method() == Method::POST || core.edge.is_own_host(host),
@@ -96,11 +97,17 @@ struct Known {
 /// All that the page shows, with the entries after the revision that it knows.
 async fn state(State(core): Core, Query(known): Query<Known>) -> Json<Value> {
     let mut changes = core.chat.0.subscribe();
-    drop(timeout(POLL_MAX, changes.wait_for(|it| Some(it.revision) != known.revision)).await);
+    drop(
+        timeout(
+            POLL_MAX,
+            changes.wait_for(|transcript| Some(transcript.revision) != known.revision),
+        )
+        .await,
+    );
     let mut state = {
         let it = changes.borrow();
         let entries: Vec<_> =
-            it.entries.iter().filter(|it| Some(it.revision) > known.revision).collect();
+            it.entries.iter().filter(|entry| Some(entry.revision) > known.revision).collect();
         json!({ "revision": it.revision, "entries": entries, "stage": it.stage, "awaits_bot": it.awaits_bot })
     };
     state["guild"] = Room::enter(&core).map(|room| room.guild).into();
@@ -112,9 +119,9 @@ async fn press(State(core): Core, Path(button): Path<String>, headers: HeaderMap
     if !headers.contains_key(header::ORIGIN) {
         return forbidden();
     }
-    if !elements(&core.chat.0.borrow().stage["buttons"]).iter().any(|it| *it == button) {
+    if !elements(&core.chat.0.borrow().stage["buttons"]).iter().any(|offered| *offered == button) {
         return error(StatusCode::CONFLICT, 0, "this button can't be pressed now");
     }
-    core.chat.0.send_modify(|it| _ = it.pressed.insert(button));
+    core.chat.0.send_modify(|transcript| _ = transcript.pressed.insert(button));
     StatusCode::NO_CONTENT.into_response()
 }

@@ -86,7 +86,8 @@ pub(super) async fn say(State(core): Core, body: Bytes) -> Response {
     // A script need not know when the bot has started, and when it has registered its commands.
     let is_started = || !core.chat.0.borrow().awaits_bot;
     until(if wait.is_zero() { wait } else { WAIT_MAX }, is_started).await;
-    let is_known = || say.command_name().is_none_or(|it| command::find(&core, it, &say).is_some());
+    let is_known =
+        || say.command_name().is_none_or(|name| command::find(&core, name, &say).is_some());
     until(wait, || is_known() && Room::enter(&core).is_some()).await;
     let room = match Room::enter(&core) {
         Some(room) if is_started() => room,
@@ -175,6 +176,6 @@ impl Outcome {
     }
 
     fn is_pending(&self) -> bool {
-        self.answers.is_empty() || self.answers.iter().any(|it| flags(it) & LOADING != 0)
+        self.answers.is_empty() || self.answers.iter().any(|answer| flags(answer) & LOADING != 0)
     }
 }

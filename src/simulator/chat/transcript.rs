@@ -143,27 +143,28 @@ impl Chat {
     }
 
     pub(super) fn begin(&self, turn: Turn, shown: Value) {
-        self.0.send_modify(|it| {
+        self.0.send_modify(|transcript| {
             match turn.kind {
-                TurnKind::Message => it.push(EntryKind::Said, shown, Some(&turn)),
+                TurnKind::Message => transcript.push(EntryKind::Said, shown, Some(&turn)),
                 TurnKind::Autocomplete => {}
-                _ => it.push(EntryKind::Used, shown, Some(&turn)),
+                _ => transcript.push(EntryKind::Used, shown, Some(&turn)),
             }
-            it.turns.truncate(KEPT_MAX - 1);
-            it.turns.push_front(turn);
+            transcript.turns.truncate(KEPT_MAX - 1);
+            transcript.turns.push_front(turn);
         });
     }
 
     /// The interaction with this token, if it comes from the chat.
     pub(crate) fn turn(&self, token: &str) -> Option<Turn> {
-        self.0.borrow().turns.iter().find(|it| it.token.as_deref() == Some(token)).cloned()
+        self.0.borrow().turns.iter().find(|turn| turn.token.as_deref() == Some(token)).cloned()
     }
 
     /// Returns whether the interaction was acknowledged before.
     pub(crate) fn set_acknowledged(&self, token: &str, is: bool) -> bool {
         let mut was = false;
-        self.0.send_if_modified(|it| {
-            let turn = it.turns.iter_mut().find(|it| it.token.as_deref() == Some(token));
+        self.0.send_if_modified(|transcript| {
+            let turn =
+                transcript.turns.iter_mut().find(|turn| turn.token.as_deref() == Some(token));
             was = turn.is_some_and(|turn| std::mem::replace(&mut turn.is_acknowledged, is));
             false
         });
@@ -180,16 +181,17 @@ impl Chat {
         let is_recent = |turn: &&Turn| {
             turn.kind != TurnKind::Autocomplete && turn.at.elapsed() < ANSWERS_WITHIN
         };
-        self.0.send_modify(|it| {
-            let (named, latest) = (it.turns.iter().find(is_named), it.turns.iter().find(is_recent));
+        self.0.send_modify(|transcript| {
+            let (named, latest) =
+                (transcript.turns.iter().find(is_named), transcript.turns.iter().find(is_recent));
             // After a press, many bots edit the message with the token of the command that has sent it.
             let has_pressed = |turn: &&Turn| kind == EntryKind::Edit && turn.source == id_of(&data);
             let pressed = named.into_iter().chain(latest).find(has_pressed);
             let turn = pressed.or(named).or(latest).cloned();
-            it.push(kind, data, turn.as_ref());
-            if let Some(entry) = it.entries.back_mut() {
+            transcript.push(kind, data, turn.as_ref());
+            if let Some(entry) = transcript.entries.back_mut() {
                 entry.is_by_token =
-                    token.is_some() && turn.is_some_and(|it| it.token.as_deref() == token);
+                    token.is_some() && turn.is_some_and(|turn| turn.token.as_deref() == token);
             }
         });
     }
@@ -197,16 +199,17 @@ impl Chat {
     /// Records that the bot has changed the guild.
     pub(crate) fn moderated(&self, event: &str, name: &Value) {
         let data = json!({ "event": event, "name": name });
-        self.0.send_modify(|it| it.push(EntryKind::Moderation, data, None));
+        self.0.send_modify(|transcript| transcript.push(EntryKind::Moderation, data, None));
     }
 
     /// Tells the author in the chat and in the terminal, unless that was done before.
     pub(crate) fn warn_once(&self, text: String) {
-        self.0.send_if_modified(|it| {
-            let is_new = it.warnings.len() < KEPT_MAX && !it.warnings.contains(&text);
+        self.0.send_if_modified(|transcript| {
+            let is_new =
+                transcript.warnings.len() < KEPT_MAX && !transcript.warnings.contains(&text);
             if is_new {
-                it.push(EntryKind::Note, json!({ "text": text, "state": "behind" }), None);
-                it.warnings.push(text);
+                transcript.push(EntryKind::Note, json!({ "text": text, "state": "behind" }), None);
+                transcript.warnings.push(text);
             }
             is_new
         });
@@ -214,7 +217,7 @@ impl Chat {
 
     /// Lets the page read the commands again.
     pub(crate) fn refresh(&self) {
-        self.0.send_modify(|it| it.revision += 1);
+        self.0.send_modify(|transcript| transcript.revision += 1);
     }
 }
 
@@ -225,7 +228,7 @@ impl Transcript {
         }
         self.revision += 1;
         let (turn, after_ms) =
-            turn.map(|it| (it.id.to_string(), whole_millis(it.at.elapsed()))).unzip();
+            turn.map(|turn| (turn.id.to_string(), whole_millis(turn.at.elapsed()))).unzip();
         let (revision, at) = (self.revision, UnixMillis::now().0);
         self.entries.push_back(Entry {
             revision,

@@ -24,14 +24,17 @@ impl<S: Send + Sync> FromRequest<S> for Sent {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
         let headers = request.headers().clone();
-        let bytes = Bytes::from_request(request, state).await.map_err(|it| it.into_response())?;
+        let bytes = Bytes::from_request(request, state)
+            .await
+            .map_err(|rejection| rejection.into_response())?;
         Self::read(&headers, &bytes).ok_or_else(malformed)
     }
 }
 
 impl Sent {
     pub(super) fn read(headers: &HeaderMap, bytes: &[u8]) -> Option<Self> {
-        let kind = headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or("");
+        let kind =
+            headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("");
         let (mut fields, mut files) = (Map::new(), Vec::new());
         if let Some((_, boundary)) = kind.split_once("boundary=") {
             let boundary = format!("--{}", boundary.split(';').next()?.trim_matches('"'));
@@ -64,7 +67,7 @@ impl Sent {
 }
 
 fn parameter(head: &str, key: &str) -> Option<String> {
-    let value = head.split([';', '\r']).find_map(|it| it.trim().strip_prefix(key))?;
+    let value = head.split([';', '\r']).find_map(|pair| pair.trim().strip_prefix(key))?;
     Some(value.trim_matches('"').to_owned())
 }
 

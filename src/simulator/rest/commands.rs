@@ -65,7 +65,8 @@ impl Commands {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => serde_json::from_slice(&bytes?)?,
         };
-        let keyed = |it: Value| Some(((id_of(&it["guild_id"]), id_of(&it["id"])?), it));
+        let keyed =
+            |command: Value| Some(((id_of(&command["guild_id"]), id_of(&command["id"])?), command));
         self.all.extend(kept.into_iter().filter_map(keyed));
         Ok(())
     }

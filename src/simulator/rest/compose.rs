@@ -90,7 +90,7 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
         .into());
     }
     let embeds = objects(&json["embeds"]).map(embed).collect::<Result<Value, Refusal>>()?;
-    if let Some(content) = json.get("content").map(|it| it.as_str().unwrap_or_default()) {
+    if let Some(content) = json.get("content").map(|content| content.as_str().unwrap_or_default()) {
         if content.chars().count() > CONTENT_CHARS_MAX {
             let text = "Must be 2000 or fewer in length.";
             return Err(invalid("content", "BASE_TYPE_MAX_LENGTH", text).into());
@@ -117,7 +117,7 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
 }
 
 fn objects(list: &Value) -> impl Iterator<Item = Value> {
-    elements(list).iter().filter(|it| it.is_object()).cloned()
+    elements(list).iter().filter(|element| element.is_object()).cloned()
 }
 
 fn embed(mut embed: Value) -> Result<Value, Refusal> {

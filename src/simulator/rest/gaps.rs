@@ -41,7 +41,7 @@ pub(crate) async fn name_gaps(
 /// The path without its version, ids and secrets.
 fn route(path: &str) -> String {
     let mut route = Vec::new();
-    for segment in path.split('/').skip_while(|it| matches!(*it, "v9" | "v10")) {
+    for segment in path.split('/').skip_while(|segment| matches!(*segment, "v9" | "v10")) {
         let general = match route[..] {
             ["webhooks" | "interactions", _] => ":token",
             [.., "reactions"] => ":emoji",

@@ -102,7 +102,7 @@ pub(crate) async fn limit(
         None => next.run(request.map(Body::from)).await,
     };
     let scope = ruling.headers.get("x-ratelimit-scope");
-    let scope = scope.and_then(|it| it.to_str().ok()).map(str::to_owned);
+    let scope = scope.and_then(|scope| scope.to_str().ok()).map(str::to_owned);
     let status = response.status().as_u16();
     lock(&core.rest.gate).record(RestRecord { at_ms, address, request: line, status, scope });
     response.headers_mut().extend(ruling.headers);
@@ -123,11 +123,12 @@ fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Rul
     };
     let mut gate = lock(&core.rest.gate);
     let agent = request.headers().get(header::USER_AGENT);
-    let is_named = agent.is_some_and(|it| it.as_bytes().starts_with(b"DiscordBot ("));
-    if !is_named && gate.limits().is_some_and(|it| it.needs_user_agent) {
+    let is_named = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"DiscordBot ("));
+    if !is_named && gate.limits().is_some_and(|limits| limits.needs_user_agent) {
         return Ruling::blocked();
     }
-    let rules = gate.rules.as_mut().filter(|it| !is_interaction || it.is_banned(address, now));
+    let rules =
+        gate.rules.as_mut().filter(|rules| !is_interaction || rules.is_banned(address, now));
     rules.map_or_else(Ruling::default, |rules| rules.judge(attempt, (address, has_token), now))
 }
 

@@ -150,8 +150,9 @@ async fn follow_up(
     sent: Sent,
 ) -> Answer {
     lock(&core.rest.uses).check_webhook(&token)?;
-    let is_loading =
-        |id: &u64| lock(&core.rest.messages).find(*id).is_some_and(|it| flags(&it) & LOADING != 0);
+    let is_loading = |id: &u64| {
+        lock(&core.rest.messages).find(*id).is_some_and(|message| flags(&message) & LOADING != 0)
+    };
     // The first follow-up takes the place of a deferred answer.
     match named(&core, &token, "@original").ok().filter(is_loading) {
         Some(id) => messages::edit(&core, id, &sent, Some(&token)).map(ok),

@@ -184,8 +184,9 @@ impl RestRules {
                 (limit.resource(attempt)?, limit.clone());
             Some((sign, Allowance { name, resource, size, window_ms }))
         });
-        let shown_as =
-            |wanted| hidden.clone().filter(|(sign, _)| *sign == wanted).map(|(_, it)| it);
+        let shown_as = |wanted| {
+            hidden.clone().filter(|(sign, _)| *sign == wanted).map(|(_, allowance)| allowance)
+        };
         if let Some(wait) = self.use_hidden(shown_as(LimitSign::Cloudflare), now) {
             self.count_invalid(address, now);
             return Ruling::cloudflare(wait);
@@ -196,17 +197,17 @@ impl RestRules {
         let segments: Vec<_> = attempt.path.trim_matches('/').split('/').collect();
         let bucket = shown_as(LimitSign::Bucket).or_else(|| self.bucket(attempt.method, &segments));
         let adds_reaction =
-            bucket.clone().filter(|it| it.name == "reactions" && attempt.method == "PUT");
-        let reactions = adds_reaction.map(|it| Allowance {
+            bucket.clone().filter(|bucket| bucket.name == "reactions" && attempt.method == "PUT");
+        let reactions = adds_reaction.map(|bucket| Allowance {
             name: "hidden".to_owned(),
             size: HIDDEN_LIMIT,
-            ..it
+            ..bucket
         });
         if let Some(wait) = self.use_global((!has_token).then_some(address), now) {
             ruling.set("x-ratelimit-global", "true");
             ruling.limit("global", wait);
         } else if let Some(wait) = bucket
-            .and_then(|it| self.use_bucket(it, &mut ruling, now))
+            .and_then(|bucket| self.use_bucket(bucket, &mut ruling, now))
             .or_else(|| self.use_hidden(shown_as(LimitSign::User).or(reactions), now))
         {
             ruling.limit("user", wait);
@@ -303,7 +304,8 @@ impl RestRules {
         }
         let window = Duration::from_millis(window_ms.into());
         let (reset, used) = self.buckets.entry((name, resource)).or_insert((now, 0));
-        if let Some(step) = window.checked_div(size).filter(|it| is_refilling && !it.is_zero()) {
+        if let Some(step) = window.checked_div(size).filter(|step| is_refilling && !step.is_zero())
+        {
             let until_full = *reset - now + step;
             let Some(spare) = window.checked_sub(until_full) else {
                 return (Err(until_full - window), *reset - now);
@@ -344,7 +346,7 @@ impl Ruling {
     /// Adds `X-RateLimit-Reset`, for libraries that go by the wall clock.
     pub(super) fn add_reset_time(&mut self, now: UnixMillis) {
         let after = self.headers.get("x-ratelimit-reset-after");
-        if let Some(after) = after.and_then(|it| it.to_str().ok()?.parse::<f64>().ok()) {
+        if let Some(after) = after.and_then(|after| after.to_str().ok()?.parse::<f64>().ok()) {
             self.set("x-ratelimit-reset", format!("{:.3}", now.0 as f64 / 1_000.0 + after));
         }
     }
@@ -366,8 +368,10 @@ impl Ruling {
     }
 
     fn is_invalid(&self) -> bool {
-        let is_shared = self.headers.get("x-ratelimit-scope").is_some_and(|it| it == "shared");
-        !is_shared && self.refusal.as_ref().is_some_and(|(it, _)| *it != StatusCode::NOT_FOUND)
+        let is_shared =
+            self.headers.get("x-ratelimit-scope").is_some_and(|scope| scope == "shared");
+        !is_shared
+            && self.refusal.as_ref().is_some_and(|(status, _)| *status != StatusCode::NOT_FOUND)
     }
 
     fn set(&mut self, name: &'static str, value: impl ToString) {

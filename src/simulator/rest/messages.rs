@@ -68,7 +68,11 @@ impl Messages {
 
     /// The chat's messages, the newest first.
     pub(crate) fn in_chat(&self) -> impl Iterator<Item = &Value> {
-        self.by_id.values().rev().filter(|(_, place)| place.is_in_chat()).map(|(it, _)| it)
+        self.by_id
+            .values()
+            .rev()
+            .filter(|(_, place)| place.is_in_chat())
+            .map(|(message, _)| message)
     }
 
     pub(super) fn original(&self, token: &str) -> Option<u64> {

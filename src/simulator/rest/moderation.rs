@@ -81,7 +81,8 @@ fn guild_of(core: &SimulatorCore, channel: u64) -> Result<u64, Refusal> {
 
 impl LockedGuild<'_> {
     fn find(&self, list: EditedList, id: u64) -> Result<Value, Refusal> {
-        let listed = elements(&self.whole[list.key()]).iter().find(|it| id_of(it) == Some(id));
+        let listed =
+            elements(&self.whole[list.key()]).iter().find(|object| id_of(object) == Some(id));
         Ok(match list {
             Channels => listed.cloned().ok_or_else(unknown_channel)?,
             Roles => listed.cloned().ok_or_else(|| unknown(10_011, "Role"))?,
@@ -160,9 +161,9 @@ impl LockedGuild<'_> {
 /// The object with these fields of the request. Some libraries send ids and permissions as numbers.
 fn merged(mut object: Value, given: &Value, fields: &str) -> Result<Value, Refusal> {
     let digits = |value: &Value| Value::from(id_of(value).unwrap_or(0).to_string());
-    let overwrite = |it: &Value| {
-        let kind = it["type"].as_u64().unwrap_or(0);
-        json!({ "id": digits(it), "type": kind, "allow": digits(&it["allow"]), "deny": digits(&it["deny"]) })
+    let overwrite = |overwrite: &Value| {
+        let kind = overwrite["type"].as_u64().unwrap_or(0);
+        json!({ "id": digits(overwrite), "type": kind, "allow": digits(&overwrite["allow"]), "deny": digits(&overwrite["deny"]) })
     };
     for (key, value) in fields.split(' ').filter_map(|key| Some((key, given.get(key)?))) {
         object[key] = match (key, value) {
@@ -235,7 +236,9 @@ async fn delete_channel(State(core): Core, Path(id): Path<u64>) -> Answer {
     in_guild(&core, guild_of(&core, id)?, |guild| {
         let deleted = guild.commit(EventKind::ChannelDelete, guild.find(Channels, id)?)?;
         let channels = guild.whole["channels"].take();
-        for child in elements(&channels).iter().filter(|it| id_of(&it["parent_id"]) == Some(id)) {
+        for child in
+            elements(&channels).iter().filter(|channel| id_of(&channel["parent_id"]) == Some(id))
+        {
             let child = merged(child.clone(), &json!({ "parent_id": null }), CHANNEL_FIELDS)?;
             guild.commit(EventKind::ChannelUpdate, child)?;
         }
@@ -252,7 +255,7 @@ async fn overwrite(
     in_guild(&core, guild_of(&core, id)?, |guild| {
         let channel = guild.find(Channels, id)?;
         let mut list = elements(&channel["permission_overwrites"]).to_vec();
-        list.retain(|it| id_of(it) != Some(target));
+        list.retain(|overwrite| id_of(overwrite) != Some(target));
         if method == Method::PUT {
             list.push(json!({ "id": target, "type": json["type"], "allow": json["allow"], "deny": json["deny"] }));
         }
@@ -301,8 +304,8 @@ async fn change_member(
     in_guild(&core, guild, |guild| {
         let mut member = merged(guild.find(Members, user)?, &sent.json, MEMBER_FIELDS)?;
         if let Some(roles) = member["roles"].as_array_mut() {
-            roles.retain(|it| {
-                id_of(it).is_some_and(|id| id != guild.id.0 && guild.find(Roles, id).is_ok())
+            roles.retain(|role| {
+                id_of(role).is_some_and(|id| id != guild.id.0 && guild.find(Roles, id).is_ok())
             });
         }
         guild.commit_member(member)
@@ -319,7 +322,7 @@ async fn assign(
         let is_wanted = method == Method::PUT;
         // Without a change there is no event, or a bot that assigns roles at each update would never stop.
         if let Some(roles) =
-            member["roles"].as_array_mut().filter(|it| it.contains(&role["id"]) != is_wanted)
+            member["roles"].as_array_mut().filter(|roles| roles.contains(&role["id"]) != is_wanted)
         {
             roles.retain(|id| *id != role["id"]);
             if is_wanted {
@@ -340,7 +343,8 @@ async fn kick(State(core): Core, Path((guild, user)): Path<(u64, u64)>) -> Answe
 
 async fn ban(State(core): Core, Path((guild, id)): Path<(u64, u64)>, headers: HeaderMap) -> Answer {
     let reason = headers.get("x-audit-log-reason");
-    let reason = reason.and_then(|it| Some(url::form_urlencoded::parse(it.as_bytes()).next()?.0));
+    let reason =
+        reason.and_then(|reason| Some(url::form_urlencoded::parse(reason.as_bytes()).next()?.0));
     in_guild(&core, guild, |guild| {
         guild.check_removal(id)?;
         guild.check_room(id)?;

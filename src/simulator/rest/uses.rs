@@ -114,7 +114,7 @@ pub(crate) fn interact(
         event["channel"]["id"] = channel.to_string().into();
         if let Some(fields) = event.as_object_mut() {
             fields.remove("message");
-            fields.extend(message.map(|it| ("message".to_owned(), it.clone())));
+            fields.extend(message.map(|message| ("message".to_owned(), message.clone())));
         }
         let mut about = json!({
             "id": event["id"], "type": event["type"], "name": data["name"], "user": event["member"]["user"],
@@ -136,7 +136,12 @@ pub(crate) fn interact(
 
 /// The messages that were sent for an interaction, as they are now. `None` until its first answer.
 pub(crate) fn seen(core: &SimulatorCore, id: u64) -> Option<Vec<Value>> {
-    let ids = lock(&core.rest.uses).0.get(&id).filter(|it| it.is_acknowledged)?.messages.clone();
+    let ids = lock(&core.rest.uses)
+        .0
+        .get(&id)
+        .filter(|interaction| interaction.is_acknowledged)?
+        .messages
+        .clone();
     let messages = lock(&core.rest.messages);
     Some(ids.into_iter().filter_map(|id| messages.find(id)).collect())
 }

@@ -51,7 +51,8 @@ impl Edits {
             }
         }
         if let Some(count) = data["member_count"].as_u64() {
-            let gone = self.objects.values().filter(|it| matches!(it, (EditedList::Members, None)));
+            let gone =
+                self.objects.values().filter(|edit| matches!(edit, (EditedList::Members, None)));
             data["member_count"] = count.saturating_sub(gone.count() as u64).into();
         }
         *text = data.to_string();
@@ -70,10 +71,13 @@ impl Edits {
                 None => list.push(object.clone()),
             }
         }
-        let is_gone =
-            |it: &Value| matches!(id_of(it).and_then(|id| self.objects.get(&id)), Some((_, None)));
-        list.retain(|it| ![it, &it["user_id"], &it["channel_id"]].into_iter().any(is_gone));
-        list.retain(|it| key != "threads" || !is_gone(&it["parent_id"]));
+        let is_gone = |object: &Value| {
+            matches!(id_of(object).and_then(|id| self.objects.get(&id)), Some((_, None)))
+        };
+        list.retain(|object| {
+            ![object, &object["user_id"], &object["channel_id"]].into_iter().any(is_gone)
+        });
+        list.retain(|object| key != "threads" || !is_gone(&object["parent_id"]));
         for object in list {
             if let Some(Value::Array(roles)) = object.get_mut("roles") {
                 roles.retain(|role| !is_gone(role));

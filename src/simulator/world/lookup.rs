@@ -35,7 +35,7 @@ impl ShardWorld {
     pub(crate) fn members(&self, guild: GuildId, users: Vec<u64>) -> Vec<Value> {
         let query = MembersQuery { guild, prefix: String::new(), limit: 0, users, nonce: None };
         let chunk = self.members_chunk(&query, 0);
-        let chunk: Option<Value> = chunk.and_then(|it| serde_json::from_str(&it.data).ok());
+        let chunk: Option<Value> = chunk.and_then(|chunk| serde_json::from_str(&chunk.data).ok());
         elements(&chunk.unwrap_or_default()["members"]).to_vec()
     }
 

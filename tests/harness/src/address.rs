@@ -24,7 +24,7 @@ const PORTS: std::ops::Range<u16> = 11_000..20_000;
 pub fn free_address() -> SocketAddr {
     let mut addresses = PORTS.map(|_| SocketAddr::from(([127, 0, 0, 1], random_range(PORTS))));
     let is_free = |address| TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok();
-    addresses.find(|it| reserve(it.port()) && is_free(*it)).expect("a port is free")
+    addresses.find(|address| reserve(address.port()) && is_free(*address)).expect("a port is free")
 }
 
 /// Locks the port's byte in a file that all tests share. A file for each port would use up the file descriptors.

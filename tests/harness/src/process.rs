@@ -143,7 +143,7 @@ impl Process {
                         Some(Order::HangsAfter(event)) => hangs_after = Some(event),
                         None => break BROKEN,
                     },
-                    frame = connection.frame(), if reads => match frame.as_ref().map(|it| it.as_text()) {
+                    frame = connection.frame(), if reads => match frame.as_ref().map(|frame| frame.as_text()) {
                         Ok(Some(text)) => record.send_modify(|got| drop(got.take(text))),
                         Ok(None) => {}
                         Err(closed) => break *closed,
@@ -249,14 +249,14 @@ impl Got {
                     .as_array()
                     .expect("a list")
                     .iter()
-                    .map(|it| guild(&it["id"]))
+                    .map(|listed| guild(&listed["id"]))
                     .collect();
                 self.guilds = self.named.iter().map(|guild| (*guild, None)).collect();
             }
             ("GUILD_CREATE", unavailable) => {
                 let roles = data["roles"]
                     .as_array()
-                    .map(|roles| roles.iter().map(|it| text(&it["id"])).collect());
+                    .map(|roles| roles.iter().map(|role| text(&role["id"])).collect());
                 // Libraries report a join unless they know the guild as unavailable, and it has the field.
                 if self.guilds.insert(guild(&data["id"]), roles) != Some(None)
                     || unavailable.is_none()
@@ -303,7 +303,7 @@ impl crate::nodes::Nodes {
         let own = self
             .guilds()
             .into_iter()
-            .filter(|it| (it.0 >> 22) % u64::from(total) == u64::from(index));
+            .filter(|guild| (guild.0 >> 22) % u64::from(total) == u64::from(index));
         let real: BTreeMap<_, _> = own.map(|guild| (guild, roles(guild))).collect();
         process.until("its cache is right", |got| got.guilds == real).await;
     }

@@ -205,8 +205,8 @@ impl Rig {
     pub fn versions(&self) -> [u32; 3] {
         [0, 1, 2].map(|nth| {
             let read = |file| fs::read_to_string(self.machines.folder(nth).join(file)).ok();
-            let version = read("version").filter(|it| Some(it) == read("built").as_ref());
-            version.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+            let version = read("version").filter(|version| Some(version) == read("built").as_ref());
+            version.and_then(|version| version.trim().parse().ok()).unwrap_or(0)
         })
     }
 
@@ -234,7 +234,7 @@ impl Rig {
 
     pub async fn drained(&self, nth: usize) -> Vec<String> {
         let nodes = self.machines.nodes.view(nth).await.expect("it runs").nodes.into_iter();
-        nodes.filter(|it| it.stays_drained).map(|it| it.name).collect()
+        nodes.filter(|node| node.stays_drained).map(|node| node.name).collect()
     }
 
     /// Waits until no machine works on a step any more.

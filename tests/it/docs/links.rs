@@ -61,7 +61,7 @@ fn the_architecture_names_files_that_exist() {
     let crates: Vec<_> = crates.map(|folder| folder.expect("a folder").path()).collect();
     let exists = |file: &&str| {
         let mut places = crates.iter().map(|folder| folder.join(file));
-        places.any(|it| it.exists() || it.with_extension("rs").exists())
+        places.any(|path| path.exists() || path.with_extension("rs").exists())
             || root().join(file).exists()
     };
 
@@ -76,7 +76,11 @@ fn the_readme_has_the_figures_of_the_other_pages() {
     let pages = read("docs/benchmarks.md") + &read("docs/internals/fault-tests.md");
     let readme = read("README.md");
     let section = |heading| {
-        readme.split(heading).nth(1).and_then(|it| it.split("\n## ").next()).expect("the section")
+        readme
+            .split(heading)
+            .nth(1)
+            .and_then(|rest| rest.split("\n## ").next())
+            .expect("the section")
     };
     let sections = ["## What your users feel", "## Figures"].map(section);
     let results = sections.into_iter().flat_map(str::split_whitespace);

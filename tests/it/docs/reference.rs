@@ -101,7 +101,8 @@ fn describe(text: &mut String, command: &Command, parent: &str) {
     // name.
     let is_setting = |argument: &Arg| {
         let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-        Setting::of(argument.get_id().as_str()).is_some_and(|it| help.starts_with(it.help))
+        Setting::of(argument.get_id().as_str())
+            .is_some_and(|setting| help.starts_with(setting.help))
     };
     let own = |argument: &&Arg| {
         let id = argument.get_id().as_str();
@@ -116,7 +117,11 @@ fn describe(text: &mut String, command: &Command, parent: &str) {
     for argument in rows {
         let defaults: Vec<_> = match argument.is_hide_default_value_set() {
             true => Vec::new(),
-            false => argument.get_default_values().iter().map(|it| it.to_string_lossy()).collect(),
+            false => argument
+                .get_default_values()
+                .iter()
+                .map(|default| default.to_string_lossy())
+                .collect(),
         };
         let default = match defaults.join(",") {
             none if none.is_empty() || none == "false" => none.replace("false", ""),

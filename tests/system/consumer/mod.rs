@@ -46,7 +46,8 @@ async fn within_the_buffer(discord: &Simulator, kills: impl Future<Output = ()>)
         has_ended.set(true);
     };
     let ends_events = async {
-        let is_full = || discord.truth().sessions.iter().any(|it| it.last >= SESSION_EVENTS_MAX);
+        let is_full =
+            || discord.truth().sessions.iter().any(|session| session.last >= SESSION_EVENTS_MAX);
         until("the end of the events", async || has_ended.get() || is_full()).await;
         discord.set_event_rate(0.0);
     };

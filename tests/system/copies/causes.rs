@@ -16,11 +16,11 @@ const BUSY: [&str; 3] = ["short of processor time", "was paused for", "is slow"]
 fn in_terminal(machines: &Machines, nth: usize, line: &str, variables: &[&str]) -> String {
     let typed = machines.typed(nth, line);
     let words = std::iter::once(typed.get_program()).chain(typed.get_args());
-    let words: String = words.map(|it| format!(" '{}'", it.display())).collect();
+    let words: String = words.map(|word| format!(" '{}'", word.display())).collect();
     let mut script = Command::new("script");
     script.args(["-qec", &format!("stty cols 100 rows 50;{words}"), "/dev/null"]);
     script.env_clear().envs(typed.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    script.env("TERM", "xterm").envs(variables.iter().map(|it| (it, "1")));
+    script.env("TERM", "xterm").envs(variables.iter().map(|name| (name, "1")));
     printed(script.current_dir(machines.folder(nth)))
 }
 
@@ -32,8 +32,11 @@ fn printed(command: &mut Command) -> String {
 fn messages(status: &str) -> Vec<String> {
     let words = ["critical: ", "degraded: ", "warning: ", "note: "];
     let joined = status.replace("\n  NO", "\nNO").replace("\n  ", " ");
-    let lines = joined.lines().filter(|line| words.iter().any(|it| line.starts_with(it)));
-    lines.filter(|line| !BUSY.iter().any(|it| line.contains(it))).map(str::to_owned).collect()
+    let lines = joined.lines().filter(|line| words.iter().any(|word| line.starts_with(word)));
+    lines
+        .filter(|line| !BUSY.iter().any(|phrase| line.contains(phrase)))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The texts of the causes that the dashboard gets.
@@ -42,15 +45,16 @@ async fn on_dashboard(machines: &Machines, nth: usize) -> Vec<String> {
     let (mut stream, mut text) = (reqwest::get(url).await.expect("it answers"), String::new());
     let status: Value = loop {
         text += &String::from_utf8_lossy(&stream.chunk().await.expect("it reads").expect("more"));
-        let data = text.split_once("event: status\ndata: ").and_then(|it| it.1.split_once('\n'));
+        let data =
+            text.split_once("event: status\ndata: ").and_then(|halves| halves.1.split_once('\n'));
         if let Some((json, _)) = data {
             break serde_json::from_str(json).expect("JSON");
         }
     };
     assert!(!text.contains("this version is broken"), "the stream needs no token");
     let causes = status["causes"].as_array().expect("a list").iter();
-    let texts = causes.filter_map(|it| it["text"].as_str().map(str::to_owned));
-    texts.filter(|text| !BUSY.iter().any(|it| text.contains(it))).collect()
+    let texts = causes.filter_map(|cause| cause["text"].as_str().map(str::to_owned));
+    texts.filter(|text| !BUSY.iter().any(|phrase| text.contains(phrase))).collect()
 }
 
 /// Waits until both screens have only one message, with these parts in the terminal.
@@ -61,10 +65,11 @@ async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
         tokio::time::sleep(WRITE_EVERY).await;
         status = in_terminal(machines, nth, "apolo status", &["NO_COLOR"]);
         let ([only], [shown]) = (&messages(&status)[..], &page[..]) else { return false };
-        let start = shown.split(|it: char| it.is_ascii_digit()).next().unwrap_or_default();
+        let start =
+            shown.split(|character: char| character.is_ascii_digit()).next().unwrap_or_default();
         only.starts_with(parts[0])
             && only.contains(start)
-            && parts.iter().all(|it| only.contains(it))
+            && parts.iter().all(|part| only.contains(part))
     };
     let is_told = harness::holds_within(harness::DEADLINE, has_one).await;
     assert!(is_told, "{trouble}: {parts:?}\n{status}\n{page:#?}");
@@ -75,7 +80,8 @@ async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
 fn assert_fits(status: &str, rows_max: usize) {
     let mut is_busy = false;
     let rows = status.lines().filter(|line| {
-        is_busy = is_busy && line.starts_with("  ") || BUSY.iter().any(|it| line.contains(it));
+        is_busy =
+            is_busy && line.starts_with("  ") || BUSY.iter().any(|phrase| line.contains(phrase));
         !is_busy
     });
     assert!(rows.count() <= rows_max, "{status}");

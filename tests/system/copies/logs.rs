@@ -87,7 +87,7 @@ async fn the_first_error_and_the_events_outlast_failing_starts_a_kill_and_a_stop
     let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     let (run, folder) = ("apolo run -- node answers.mjs", machines.folder(0));
     let saved = |name| folder.join("apolo-data/history").join(name);
-    let has = |name, text| fs::read_to_string(saved(name)).is_ok_and(|it| it.contains(text));
+    let has = |name, text| fs::read_to_string(saved(name)).is_ok_and(|log| log.contains(text));
     machines.start(0, run);
     machines.places(0).await;
     fs::write(folder.join("broken"), "0").unwrap();

@@ -57,7 +57,8 @@ async fn cluster_with(
 /// Types the page's commands, from one machine to three.
 async fn get_started(machines: &mut Machines) {
     let page = fs::read_to_string(root().join("docs/getting-started.md")).expect("a file");
-    let lines: Vec<_> = shell::commands(&page).iter().map(|it| it.words.join(" ")).collect();
+    let lines: Vec<_> =
+        shell::commands(&page).iter().map(|command| command.words.join(" ")).collect();
     // The commands in between install the unit, which `deploy/bot-test` runs.
     let [run, status, create_ca, join, deploy, .., logs] = &lines[..] else { panic!("{lines:?}") };
 
@@ -132,8 +133,9 @@ async fn a_copy_that_keeps_ending_is_shown_and_its_node_goes_on() {
 
     machines.nodes.spawn(0, run).unwrap();
 
-    let have_ended =
-        |it: apolo::api::CopiesView| it.rows.iter().filter(|it| it.restarts > 1).count() == 2;
+    let have_ended = |copies: apolo::api::CopiesView| {
+        copies.rows.iter().filter(|row| row.restarts > 1).count() == 2
+    };
     until("the restarts", async || machines.copies(0).await.is_some_and(have_ended)).await;
     assert!(machines.reported(0, "shard ").contains(&"1 [1] 2".to_owned()));
     assert!(

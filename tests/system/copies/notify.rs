@@ -40,17 +40,18 @@ impl Webhook {
         let webhook = Arc::new(Self { status: 200.into(), ..Self::default() });
         let served = Arc::clone(&webhook);
         thread::spawn(move || {
-            listener.incoming().flatten().for_each(|it| served.answer(BufReader::new(it)))
+            listener.incoming().flatten().for_each(|stream| served.answer(BufReader::new(stream)))
         });
         (webhook, url)
     }
 
     fn answer(&self, mut stream: BufReader<std::net::TcpStream>) {
         let lines = stream.by_ref().lines().map_while(Result::ok);
-        let head: Vec<_> = lines.take_while(|it| !it.is_empty()).collect();
+        let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
         assert_eq!(head[0], "POST /hook/s3cret?wait=true HTTP/1.1");
         assert!(!head.concat().contains("authorization"));
-        let length = head.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let length =
+            head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let body = serde_json::from_reader(stream.by_ref().take(length.expect("a length")));
         let status = self.status.load(Ordering::SeqCst);
         self.bodies.lock().expect("no panic").push(body.expect("JSON"));
@@ -107,7 +108,7 @@ async fn a_crash_is_told_without_secrets_until_the_webhook_is_deleted() {
     let show = |command| said(&nodes.command(0).arg(command).output().unwrap());
     let shown = ["logs", "config", "events"].map(show).concat();
     let log = nodes.log(0);
-    let own_lines: String = log.lines().filter(|it| !it.contains("sends to ")).collect();
+    let own_lines: String = log.lines().filter(|line| !line.contains("sends to ")).collect();
     for output in [shown, status(), said(&test), own_lines, told.clone()] {
         assert!(!output.contains("/hook/"), "{output}");
     }
@@ -211,7 +212,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
 
     let broken = |nth| machines.folder(nth).join("broken");
     let broken = [0, 1, 2].map(broken);
-    broken.iter().for_each(|it| fs::write(it, "0").unwrap());
+    broken.iter().for_each(|path| fs::write(path, "0").unwrap());
     machines.suffer(&[(0, Trouble::BotCrashes)]).await;
     let told = webhook.text(0).await;
     assert!(told.contains(": critical: the bot crashes at each start, on node-"), "{told}");
@@ -219,7 +220,7 @@ async fn routine_work_sends_nothing_and_a_crash_loop_or_a_lost_machine_one_messa
     for nth in 0..3 {
         assert!(fails_check(&machines.nodes, nth).await);
     }
-    broken.iter().for_each(|it| fs::remove_file(it).unwrap());
+    broken.iter().for_each(|path| fs::remove_file(path).unwrap());
     machines.succeed(0, "apolo deploy");
     assert!(webhook.text(1).await.contains("the trouble is over"), "{:?}", webhook.bodies());
     assert_eq!(webhook.bodies()[1]["flags"], 4_096);

@@ -39,8 +39,10 @@ async fn cluster_with(library: Library, code: &str, flags: &str) -> Option<Machi
     let mut machines = Machines::allowing_all(library).await?;
     for nth in 0..3 {
         match library {
-            Library::DiscordPy => edit(&machines, nth, "answers.py", |it| format!("{code}{it}")),
-            _ => edit(&machines, nth, "answers.mjs", |it| it + code),
+            Library::DiscordPy => {
+                edit(&machines, nth, "answers.py", |source| format!("{code}{source}"))
+            }
+            _ => edit(&machines, nth, "answers.mjs", |source| source + code),
         }
     }
     machines.form(&format!("{PATIENT} {flags}")).await;
@@ -50,7 +52,9 @@ async fn cluster_with(library: Library, code: &str, flags: &str) -> Option<Machi
 
 /// Waits until the status at a machine has this text, and returns all of it.
 async fn warns(machines: &Machines, nth: usize, text: &str) -> String {
-    let has = |it: apolo::api::CopiesView| it.warnings.iter().any(|it| it.contains(text));
+    let has = |copies: apolo::api::CopiesView| {
+        copies.warnings.iter().any(|warning| warning.contains(text))
+    };
     until(text, async || machines.copies(nth).await.is_some_and(has)).await;
     machines.succeed(nth, "apolo status")
 }
@@ -79,7 +83,7 @@ async fn other_code_is_named_and_the_website_follows_a_deploy_that_stops_first()
 
     let status = machines.succeed(other, "apolo status");
     assert!(!status.contains("code differs"), "{status}");
-    edit(&machines, edited, "answers.mjs", |it| it + "// new\n");
+    edit(&machines, edited, "answers.mjs", |source| source + "// new\n");
     let deploy = machines.succeed(other, "apolo deploy");
 
     let version = format!("{} (files: ", name(edited));
@@ -92,7 +96,7 @@ async fn other_code_is_named_and_the_website_follows_a_deploy_that_stops_first()
         assert_eq!(is_ready(&machines, nth, "/ready?for=copy").await, nth == at);
         let forwarded = SocketAddr::new(machines.nodes.gateway(nth).ip(), 7480);
         until("every node leads to the website", async || {
-            http::get(forwarded, "/").await.is_some_and(|(_, it)| machines.bots(at) == [it])
+            http::get(forwarded, "/").await.is_some_and(|(_, body)| machines.bots(at) == [body])
         })
         .await;
     }
@@ -133,8 +137,8 @@ async fn a_port_of_another_program_fails_a_deploy_and_the_old_process_stays() {
         "(await import('node:net')).createServer().listen({});",
         machines.nodes.gateway(at).port()
     );
-    edit(&machines, at, "answers.mjs", |it| {
-        it.replace("listen(8080);", &format!("ref(); {listen}"))
+    edit(&machines, at, "answers.mjs", |source| {
+        source.replace("listen(8080);", &format!("ref(); {listen}"))
     });
 
     let deploy = machines.run(0, "apolo deploy");
@@ -187,8 +191,8 @@ async fn a_launcher_is_named(library: Library, file: &str, launcher: &str) {
         Some((_, "sh")) => "sh",
         _ => "node",
     };
-    edit(&machines, 0, "package.json", |it| {
-        it.replace(library.command(), &format!("{program} {file}"))
+    edit(&machines, 0, "package.json", |manifest| {
+        manifest.replace(library.command(), &format!("{program} {file}"))
     });
 
     if program == "sh" {

@@ -14,7 +14,8 @@ async fn refuse(machines: &Machines, refused: &[usize], status: u16) {
     nodes.discord.inject(Fault::Reset { when: When::Now }).expect("a valid fault");
     until("the status names them", async || {
         let problems = nodes.view(0).await.map(|view| view.paths).unwrap_or_default();
-        problems.iter().filter(|it| it.kind == PathProblemKind::NoGateway).count() == refused.len()
+        problems.iter().filter(|problem| problem.kind == PathProblemKind::NoGateway).count()
+            == refused.len()
     })
     .await;
 }
@@ -37,7 +38,7 @@ async fn shards_leave_a_machine_that_cloudflare_refuses_unless_it_refuses_all() 
     let nodes = &machines.nodes;
     let owners = async || {
         let shards = nodes.view(0).await.expect("it answers").shards;
-        Vec::from_iter(shards.into_iter().map(|it| it.node))
+        Vec::from_iter(shards.into_iter().map(|shard| shard.node))
     };
     let before = owners().await;
 

@@ -21,7 +21,7 @@ async fn loses_nothing(library: Library, habit: (&str, &str)) {
         let at = machines.places(0).await[0];
         let deploys = machines.suffer(&[(0, trouble(at))]).await;
 
-        assert!(deploys.iter().all(|it| it.status.success()), "{deploys:?}");
+        assert!(deploys.iter().all(|output| output.status.success()), "{deploys:?}");
         machines.answers().await;
         machines.assert_nothing_lost().await;
     }
@@ -78,6 +78,7 @@ async fn a_manager_counts_the_guilds_of_all_six_shards_during_a_deploy() {
     let mut counts = machines.reported(at, "counted ");
     counts.dedup();
     let guilds = machines.nodes.guilds();
-    let count = |shard| guilds.iter().filter(|it| (it.0 >> 22) % 6 == shard).count().to_string();
+    let count =
+        |shard| guilds.iter().filter(|guild| (guild.0 >> 22) % 6 == shard).count().to_string();
     assert_eq!(counts, [[0, 1, 2, 3, 4, 5].map(count).join(",")]);
 }

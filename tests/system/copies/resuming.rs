@@ -6,7 +6,9 @@ use super::*;
 
 /// With a heartbeat every two seconds, each trouble comes soon after one.
 async fn cluster() -> Option<Machines> {
-    let often = |it: &mut apolo::simulator::Options| it.heartbeat_interval = Duration::from_secs(2);
+    let often = |options: &mut apolo::simulator::Options| {
+        options.heartbeat_interval = Duration::from_secs(2)
+    };
     let mut machines = Machines::with_discord(Library::DiscordJs, often).await?;
     machines.nodes.allow_overlap_moves_and_repeats();
     machines.form(PATIENT).await;

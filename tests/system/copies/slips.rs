@@ -27,7 +27,7 @@ async fn a_missing_node_a_copied_data_directory_and_a_missing_voter_are_each_nam
     until("a warning from a node that stays ready", async || {
         let status = nodes.apolo(0, &["status", "--ready"]);
         let expected = [" degraded: ", "only 1 of the 3 nodes that --expect names"];
-        status.status.success() && expected.iter().all(|it| said(&status).contains(it))
+        status.status.success() && expected.iter().all(|text| said(&status).contains(text))
     })
     .await;
 

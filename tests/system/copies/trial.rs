@@ -30,7 +30,7 @@ async fn discord_py_answers_again_soon_after_its_machine_goes_silent() {
 
 async fn trial(library: Library) {
     let Some(mut machines) = Machines::allowing_all(library).await else { return };
-    let rounds = std::env::var("TRIAL_ROUNDS").map_or(20, |it| it.parse().expect("a number"));
+    let rounds = std::env::var("TRIAL_ROUNDS").map_or(20, |text| text.parse().expect("a number"));
     let own_start = own_start(library).await;
     machines.form("").await;
     machines.keep_writing(WRITE_EVERY);

@@ -170,7 +170,7 @@ async fn the_same_process_answers_after_thirty_seconds_without_a_quorum() {
     let (bot, others) = (machines.bots(at), [(at + 1) % 3, (at + 2) % 3]);
 
     for _ in 0..3 {
-        machines.suffer(&others.map(|it| (0, Trouble::PowerOff(it)))).await;
+        machines.suffer(&others.map(|nth| (0, Trouble::PowerOff(nth)))).await;
         machines.suffer(&[(30, Trouble::Return(others[0]))]).await;
         let (answers, started) =
             (machines.reported(at, "answered ").len(), tokio::time::Instant::now());

@@ -59,6 +59,8 @@ impl Account {
     /// The sequences up to `last` that a session lacks and that the feed did not report as missing.
     pub(super) fn missing(&self, session: &str, last: u64) -> Vec<u64> {
         let Some(came) = self.sessions.get(session) else { return (1..=last).collect() };
-        (1..=last).filter(|it| !came.came.contains(it) && !came.reported.contains(it)).collect()
+        (1..=last)
+            .filter(|sequence| !came.came.contains(sequence) && !came.reported.contains(sequence))
+            .collect()
     }
 }

@@ -165,7 +165,8 @@ impl Fleet {
     /// Waits until a condition holds.
     pub(super) async fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         if !holds_within(DEADLINE, async || holds(self)).await {
-            let phases: Vec<_> = self.shards.iter().map(|it| it.status.borrow().clone()).collect();
+            let phases: Vec<_> =
+                self.shards.iter().map(|shard| shard.status.borrow().clone()).collect();
             panic!("waited too long for {what}: {phases:?} {:?}", self.truth().broken);
         }
     }
@@ -202,7 +203,10 @@ impl Fleet {
         self.until(&format!("the recovery from {after}"), |fleet| {
             let came = |session: &SessionTruth| {
                 let account = fleet.shards[session.shard as usize].account.lock().unwrap();
-                account.sessions.get(&session.id).is_some_and(|it| it.last >= session.last + more)
+                account
+                    .sessions
+                    .get(&session.id)
+                    .is_some_and(|received| received.last >= session.last + more)
             };
             fleet.is_connected()
                 && fleet.truth().connected(fleet.total.get()) == fleet.shards.len()
@@ -230,10 +234,11 @@ impl Fleet {
             let account = self.shards[session.shard as usize].account.lock().unwrap();
             let last = match session.end {
                 None => session.last,
-                Some(_) => account.sessions.get(&session.id).map_or(0, |it| it.last),
+                Some(_) => account.sessions.get(&session.id).map_or(0, |received| received.last),
             };
             let mut missing = account.missing(&session.id, last);
-            missing.retain(|it| !session.skipped.iter().any(|range| range.contains(it)));
+            missing
+                .retain(|sequence| !session.skipped.iter().any(|range| range.contains(sequence)));
             assert!(missing.is_empty(), "shard {}: {missing:?} of {last}", session.shard);
         }
         let broken = truth.broken.iter().find(|(rule, _)| !forgiven.contains(rule));
@@ -260,7 +265,8 @@ impl Fleet {
         let truth = self.truth();
         let left_out = |id: &str, sequence: &u64| {
             let session = truth.sessions.iter().find(|session| session.id == id);
-            session.is_some_and(|it| it.skipped.iter().any(|range| range.contains(sequence)))
+            session
+                .is_some_and(|session| session.skipped.iter().any(|range| range.contains(sequence)))
         };
         self.sum(|account| {
             let reported = account.sessions.iter().flat_map(|(id, session)| {

@@ -15,10 +15,10 @@ async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
     let pause = Duration::from_millis(1);
     // Large enough that the reader still has work while the shard waits to resume.
     let feed = FeedLimits { items: 256, ..SMALL_FEED };
-    let adjust = |it: &mut GatewayOptions| {
-        it.feed = feed;
+    let adjust = |options: &mut GatewayOptions| {
+        options.feed = feed;
         // The simulator prepares a long replay on the shard's own thread.
-        it.timers.resumed = Timers::default().resumed;
+        options.timers.resumed = Timers::default().resumed;
     };
     let fleet = Fleet::launch(options, 1, None, adjust, pause).await;
     fleet.all_connected().await;
@@ -41,11 +41,11 @@ async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
 async fn a_reader_that_stays_behind_loses_its_sessions_and_identifies_ever_more_seldom() {
     let options = SimulatorOptions { buffer: Some(100), event_rate: 2_000.0, ..simulator() };
     let pause = Duration::from_millis(20);
-    let adjust = |it: &mut GatewayOptions| {
-        it.feed = SMALL_FEED;
-        it.backoff.cap = Duration::from_millis(250);
+    let adjust = |options: &mut GatewayOptions| {
+        options.feed = SMALL_FEED;
+        options.backoff.cap = Duration::from_millis(250);
         // With the tests' shorter time, a session on a busy machine would count as one that has lasted.
-        it.backoff.healthy_after = Backoff::default().healthy_after;
+        options.backoff.healthy_after = Backoff::default().healthy_after;
     };
     let fleet = Fleet::launch(options, 1, None, adjust, pause).await;
 

@@ -72,7 +72,7 @@ impl CarelessBot {
         loop {
             let newest = reported(&self.log(), "ready").pop();
             let answers = self.reported("finished").into_iter();
-            if answers.filter(|it| Some(it) == newest.as_ref()).count() >= STEADY_ANSWERS {
+            if answers.filter(|pid| Some(pid) == newest.as_ref()).count() >= STEADY_ANSWERS {
                 break;
             }
             assert!(self.crashes() <= crashes && self.sent.len() < 300, "{}", self.log());
@@ -87,7 +87,7 @@ impl CarelessBot {
     fn showing(&self, text: &str) -> Vec<u64> {
         let shows = |id: &u64| {
             let seen = self.nodes.discord.seen(*id).unwrap_or_default();
-            seen.iter().any(|it| it["content"] == text)
+            seen.iter().any(|message| message["content"] == text)
         };
         self.sent.iter().copied().filter(shows).collect()
     }

@@ -13,7 +13,7 @@ use super::*;
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn most_commands_outlive_the_machine_of_a_bot_that_needs_twenty_seconds() {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
-    let rounds: usize = env::var("TRIAL_ROUNDS").map_or(10, |it| it.parse().expect("a number"));
+    let rounds: usize = env::var("TRIAL_ROUNDS").map_or(10, |text| text.parse().expect("a number"));
     for folder in (0..3).map(|nth| machines.folder(nth)) {
         fs::copy(place("held.mjs"), folder.join("answers.mjs")).expect("a file");
     }
@@ -24,8 +24,9 @@ async fn most_commands_outlive_the_machine_of_a_bot_that_needs_twenty_seconds() 
 
     for round in 1..=rounds {
         let lost = machines.places(0).await[0];
-        let starts =
-            |it: &Machines| (0..3).map(|nth| it.reported(nth, "ready ").len()).sum::<usize>();
+        let starts = |machines: &Machines| {
+            (0..3).map(|nth| machines.reported(nth, "ready ").len()).sum::<usize>()
+        };
         let (before, mut ids, mut pace) =
             (starts(&machines), Vec::new(), interval(Duration::from_millis(100)));
         machines.suffer(&[(0, Trouble::PowerOff(lost))]).await;
@@ -45,7 +46,7 @@ async fn most_commands_outlive_the_machine_of_a_bot_that_needs_twenty_seconds() 
         machines.suffer(&[(1, Trouble::Return(lost))]).await;
         let has_answer = |id: &&u64| {
             let seen = machines.nodes.discord.seen(**id).unwrap_or_default();
-            seen.iter().filter(|it| it["content"] == "hello").count() == 1
+            seen.iter().filter(|message| message["content"] == "hello").count() == 1
         };
         let count = ids.iter().filter(has_answer).count();
         eprintln!("round {round}: {count} of {} commands got their answer", ids.len());

@@ -76,18 +76,22 @@ impl HeldBot {
         fs::write(self.folder.path().join("slow"), seconds.to_string()).expect("a file");
         self.signal(Signal::KILL);
         let is_gone = async || {
-            self.nodes.view(0).await.and_then(|it| it.gateway).is_some_and(|it| it.connected == 0)
+            self.nodes
+                .view(0)
+                .await
+                .and_then(|view| view.gateway)
+                .is_some_and(|gateway| gateway.connected == 0)
         };
         self.until("the node misses the bot", is_gone).await;
     }
 
     fn signal(&self, signal: Signal) {
-        let bot = self.reported("ready").pop().and_then(|it| Pid::from_raw(it.parse().ok()?));
+        let bot = self.reported("ready").pop().and_then(|pid| Pid::from_raw(pid.parse().ok()?));
         kill_process(bot.expect("a process id"), signal).expect("it runs");
     }
 
     async fn held(&self) -> HeldView {
-        self.nodes.view(0).await.and_then(|it| it.gateway?.held).unwrap_or_default()
+        self.nodes.view(0).await.and_then(|view| view.gateway?.held).unwrap_or_default()
     }
 
     fn next_user(&self) -> u64 {
@@ -101,7 +105,8 @@ impl HeldBot {
 
     /// Clicks a button on the last message of an interaction in the first guild.
     fn click(&self, user: u64, button: &str, on: u64) -> u64 {
-        let message = self.nodes.discord.seen(on).and_then(|mut it| it.pop()).expect("a message");
+        let message =
+            self.nodes.discord.seen(on).and_then(|mut messages| messages.pop()).expect("a message");
         let data = json!({ "custom_id": button, "component_type": 2, "id": 2 });
         self.nodes.discord.interact(self.guilds[0], user, &data, Some(&message)).expect("a guild")
     }
@@ -133,10 +138,14 @@ impl HeldBot {
         self.until("no command waits", is_quiet).await;
         // The collector or the view of the answer still works, for the user of the command.
         let counter = round.commands[9];
-        let answer =
-            self.nodes.discord.seen(counter).and_then(|mut it| it.pop()).expect("an answer");
+        let answer = self
+            .nodes
+            .discord
+            .seen(counter)
+            .and_then(|mut messages| messages.pop())
+            .expect("an answer");
         let user =
-            answer["interaction_metadata"]["user"]["id"].as_str().and_then(|it| it.parse().ok());
+            answer["interaction_metadata"]["user"]["id"].as_str().and_then(|id| id.parse().ok());
         self.click(user.expect("an id"), "count", counter);
         self.until("the counter counts", async || self.seen(counter).starts_with("public 1")).await;
         assert!(self.seen(round.menu).starts_with(&format!("public updated {}", round.clicks[0])));
@@ -145,7 +154,7 @@ impl HeldBot {
 
     fn seen(&self, id: u64) -> String {
         let Some(messages) = self.nodes.discord.seen(id) else { return "no response".to_owned() };
-        let shown = messages.iter().filter(|it| it["content"] != DONE).map(|message| {
+        let shown = messages.iter().filter(|message| message["content"] != DONE).map(|message| {
             let is_private = message["flags"].as_u64().expect("flags") & 64 != 0;
             let count = |list: &str| message[list].as_array().map_or(0, Vec::len);
             format!(
@@ -173,7 +182,7 @@ pub(crate) async fn launch(
     let discord = Simulator::start(options).await.expect("it starts");
     discord.set_rest_limits(Some(RestLimits::default()));
     let program = if script.ends_with(".py") { place(".venv/bin/python") } else { "node".into() };
-    let [program, script] = [program, place(script)].map(|it| it.display().to_string());
+    let [program, script] = [program, place(script)].map(|path| path.display().to_string());
     let command = [PATIENT, "--log-level=info", "--", program.as_str(), script.as_str()];
     let path = env::var("PATH").expect("every shell sets it");
     let variables = [&[("PATH", path.as_str()), ("BOTS_OWN_TOKEN", TOKEN)], variables].concat();
@@ -190,7 +199,7 @@ pub(crate) async fn launch(
 /// The rest of each line of the bot that begins with this word.
 pub(crate) fn reported(log: &str, word: &str) -> Vec<String> {
     let start = format!("{word} ");
-    log.lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+    log.lines().filter_map(|line| line.strip_prefix(&start)).map(str::to_owned).collect()
 }
 
 pub(crate) fn command(discord: &Simulator, guild: GuildId, user: u64, name: &str) -> u64 {
@@ -209,7 +218,8 @@ async fn users_see_the_same_as_with_a_bot_that_stays_up(script: &'static str) {
         "public hello, 0 files, 0 components + private secret, 0 files, 0 components"
     );
     let requests = bot.nodes.discord.rest_records();
-    let callbacks = requests.iter().filter(|it| it.request.ends_with("/callback")).count();
+    let callbacks =
+        requests.iter().filter(|request| request.request.ends_with("/callback")).count();
     assert!(callbacks <= 16, "apolo has sent a callback for a healthy bot: {requests:#?}");
     assert_eq!(bot.held().await, HeldView::default());
     "private The bot is back. Please try again., 0 files, 0 components"
@@ -226,7 +236,10 @@ async fn users_see_the_same_as_with_a_bot_that_stays_up(script: &'static str) {
     assert_eq!(bot.end_round(&bot.begin_round(menu)).await, expected, "{}", bot.nodes.log(0));
 
     let began = bot.reported("began");
-    assert!(began.iter().all(|id| began.iter().filter(|it| *it == id).count() == 1), "{began:?}");
+    assert!(
+        began.iter().all(|id| began.iter().filter(|other| *other == id).count() == 1),
+        "{began:?}"
+    );
     assert!(!repeats.iter().any(|id| began.contains(&id.to_string())));
     let status = said(&bot.nodes.apolo(0, &["status"]));
     assert!(
@@ -234,7 +247,12 @@ async fn users_see_the_same_as_with_a_bot_that_stays_up(script: &'static str) {
         "{status}"
     );
     assert_eq!(bot.nodes.metric(r#"apolo_held_commands_total{outcome="answered"}"#).await, 28.0);
-    let in_time = bot.nodes.view(0).await.and_then(|it| it.commands).map_or(0, |it| it.in_time);
+    let in_time = bot
+        .nodes
+        .view(0)
+        .await
+        .and_then(|view| view.commands)
+        .map_or(0, |commands| commands.in_time);
     assert!(
         in_time <= 18,
         "only the first round, the menu and the counters were in time: {status}"
@@ -279,10 +297,11 @@ async fn without_the_setting_commands_fail_and_the_log_names_it() {
 
     let failed = [(); 2].map(|()| bot.command("public", bot.guilds[0]));
 
-    let hint =
-        || bot.nodes.log(0).lines().find(|it| it.contains("--hold-commands")).map(str::to_owned);
+    let hint = || {
+        bot.nodes.log(0).lines().find(|line| line.contains("--hold-commands")).map(str::to_owned)
+    };
     bot.until("the hint", async || hint().is_some()).await;
-    assert!(hint().is_some_and(|it| it.contains("commands=2")), "{:?}", hint());
+    assert!(hint().is_some_and(|line| line.contains("commands=2")), "{:?}", hint());
     assert_eq!(failed.map(|id| bot.seen(id)), ["no response"; 2]);
 }
 
@@ -319,10 +338,10 @@ async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests
     let (held, grown) = (bot.held().await, memory().await - before);
     let requests = bot.nodes.discord.rest_records().split_off(earlier);
     let mut statuses = BTreeMap::<u16, usize>::new();
-    requests.iter().for_each(|it| *statuses.entry(it.status).or_default() += 1);
+    requests.iter().for_each(|request| *statuses.entry(request.status).or_default() += 1);
     eprintln!("{held:?}, requests by status {statuses:?}, {grown:.0} MiB more");
     assert_eq!(held.waiting, 1_024);
-    assert!(!requests.iter().any(|it| [401, 403, 429].contains(&it.status)));
+    assert!(!requests.iter().any(|request| [401, 403, 429].contains(&request.status)));
     assert!(requests.len() < 1_100);
     assert!(grown < 16.0 + 2.0 * 32.0, "the held commands, and two backlogs");
 }
@@ -352,7 +371,7 @@ async fn commands_wait_for_a_bot_that_hangs_until_it_wakes_or_is_replaced() {
             bot.nodes
                 .view(0)
                 .await
-                .is_some_and(|it| it.troubles.iter().any(|it| it.kind == "botSilent"))
+                .is_some_and(|view| view.troubles.iter().any(|trouble| trouble.kind == "botSilent"))
         };
         bot.until("no earlier hang shows", async || !is_noticed().await).await;
         bot.signal(Signal::STOP);

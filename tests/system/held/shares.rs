@@ -14,7 +14,7 @@ impl HeldBot {
         self.until("no command waits", async || self.held().await.waiting == 0).await;
         let has_answer = |id: &&u64| self.reported("finished").contains(&id.to_string());
         self.until("the last answers", async || {
-            ids.iter().rev().take(10).all(|it| has_answer(&it))
+            ids.iter().rev().take(10).all(|id| has_answer(&id))
         })
         .await;
         // The simulator keeps only the last messages. A handler finishes when its answer is accepted.
@@ -58,7 +58,8 @@ async fn a_leaking_bot_is_renewed_three_times_and_no_command_fails() {
     let mut leaks = 0;
     let is_over = async |sent| {
         assert!(sent < 4_000, "{}", bot.nodes.log(0));
-        let usage = bot.nodes.view(0).await.and_then(|it| it.gateway?.copies?.rows.pop()?.usage);
+        let usage =
+            bot.nodes.view(0).await.and_then(|view| view.gateway?.copies?.rows.pop()?.usage);
         let usage = usage.unwrap_or_default();
         if usage.renewals == leaks && usage.uptime_ms > 45_000 {
             bot.signal(Signal::USR2);

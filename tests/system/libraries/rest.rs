@@ -100,10 +100,11 @@ impl Load {
     /// Lets the open requests end. Returns the channels of those that have succeeded.
     async fn finish(self) -> BTreeSet<u64> {
         fs::remove_file(self.directory.path().join("go")).expect("it was written");
-        until("all are done", async || self.bots.iter().all(|it| !it.reports("done").is_empty()))
+        until("all are done", async || self.bots.iter().all(|bot| !bot.reports("done").is_empty()))
             .await;
         let done: Vec<_> = self.bots.iter().flat_map(|bot| bot.reports("done")).collect();
-        let answered = done.iter().flat_map(|it| it["answered"].as_array().expect("a list"));
+        let answered =
+            done.iter().flat_map(|report| report["answered"].as_array().expect("a list"));
         answered.filter_map(Value::as_u64).collect()
     }
 }
@@ -115,7 +116,10 @@ fn channel(record: &RestRecord) -> Option<u64> {
 /// How many answers had this status, within these seconds after the first request.
 fn count(records: &[RestRecord], status: u16, seconds: Range<u64>) -> u64 {
     let second = |record: &RestRecord| record.at_ms.saturating_sub(records[0].at_ms) / 1_000;
-    records.iter().filter(|it| it.status == status && seconds.contains(&second(it))).count() as u64
+    records
+        .iter()
+        .filter(|record| record.status == status && seconds.contains(&second(record)))
+        .count() as u64
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,7 +174,7 @@ async fn one_flooded_channel_draws_no_429_and_delays_no_other() {
     sleep(Duration::from_secs(30)).await;
 
     let records = nodes.discord.rest_records();
-    let flooded = records.iter().filter(|it| channel(it) == Some(FLOODED)).count();
+    let flooded = records.iter().filter(|record| channel(record) == Some(FLOODED)).count();
     let (refused, gap) = (count(&records, 429, 0..99), longest_gap(&records, 0..PROCESSES));
     say(&format!(
         "{flooded} to the channel, {refused} 429s; the others' 500 ms became at most {gap}"
@@ -181,10 +185,11 @@ async fn one_flooded_channel_draws_no_429_and_delays_no_other() {
 /// The longest time between two requests of one of these processes, in milliseconds.
 fn longest_gap(records: &[RestRecord], processes: impl Iterator<Item = u64>) -> u64 {
     let gaps = processes.map(|nth| {
-        let own =
-            records.iter().filter(|it| channel(it).is_some_and(|id| id / CHANNELS_EACH == nth + 1));
+        let own = records
+            .iter()
+            .filter(|record| channel(record).is_some_and(|id| id / CHANNELS_EACH == nth + 1));
         let last = records.last().expect("there are requests");
-        let times: Vec<_> = own.chain([last]).map(|it| it.at_ms).collect();
+        let times: Vec<_> = own.chain([last]).map(|record| record.at_ms).collect();
         times
             .windows(2)
             .map(|pair| pair[1].saturating_sub(pair[0]))
@@ -204,8 +209,9 @@ async fn requests_go_on_when_the_leader_or_the_quorum_is_lost() {
 
     for round in 0..=kills {
         let view = nodes.view(0).await.expect("it answers");
-        let leads =
-            |nth| view.nodes.iter().any(|it| it.name == name(nth) && it.role == RaftRole::Leader);
+        let leads = |nth| {
+            view.nodes.iter().any(|node| node.name == name(nth) && node.role == RaftRole::Leader)
+        };
         let leader = (0..3).find(|nth| leads(*nth)).expect("the cluster is whole");
         // The last round takes the quorum.
         let killed = &[leader, (leader + 1) % 3][..if round == kills { 2 } else { 1 }];
@@ -236,8 +242,8 @@ async fn a_bot_that_causes_403s_is_not_banned() {
 
     let records = load.run(&nodes, limits, 60 * setting("TRIAL_MINUTES", 1)).await;
 
-    let invalid = records.iter().filter(|it| matches!(it.status, 401 | 403 | 429));
-    let mut times: Vec<_> = invalid.map(|it| it.at_ms).collect();
+    let invalid = records.iter().filter(|record| matches!(record.status, 401 | 403 | 429));
+    let mut times: Vec<_> = invalid.map(|record| record.at_ms).collect();
     times.sort_unstable();
     let within = |nth: usize| times[nth..].partition_point(|at| *at < times[nth] + 600_000);
     let most = (0..times.len()).map(within).max().unwrap_or(0);
@@ -264,7 +270,7 @@ async fn a_rolling_restart_loses_no_answer_and_repeats_no_request() {
     let answered = load.finish().await;
     let records = nodes.discord.rest_records();
     let mut arrived: Vec<_> =
-        records.iter().filter(|it| it.status == 204).filter_map(channel).collect();
+        records.iter().filter(|record| record.status == 204).filter_map(channel).collect();
     arrived.sort_unstable();
     say(&format!("{} requests arrived, and {} got their answer", arrived.len(), answered.len()));
     assert_eq!(arrived, Vec::from_iter(answered));

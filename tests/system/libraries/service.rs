@@ -48,7 +48,8 @@ async fn pass_on(
     mut bot: TcpStream,
     mut listed: watch::Receiver<Vec<SocketAddr>>,
 ) -> std::io::Result<()> {
-    let nodes = listed.wait_for(|it| !it.is_empty()).await.map_err(std::io::Error::other)?.clone();
+    let nodes =
+        listed.wait_for(|nodes| !nodes.is_empty()).await.map_err(std::io::Error::other)?.clone();
     let mut node = TcpStream::connect(&nodes[..]).await?;
     bot.set_nodelay(true)?;
     node.set_nodelay(true)?;

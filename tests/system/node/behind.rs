@@ -125,7 +125,8 @@ async fn a_bot_that_is_away_again_and_again_has_its_events_soon_after_each_retur
     }
 
     let truth = discord.truth();
-    let identified = |id: u32| truth.identifies.iter().filter(|it| it.shard == id).count();
+    let identified =
+        |id: u32| truth.identifies.iter().filter(|identify| identify.shard == id).count();
     assert_eq!([0, 1, 2, 3].map(identified), [4, 1, 1, 1]);
     assert_eq!([1, 2, 3].map(|id| truth.attempts(id).len()), [1, 1, 1], "they did not notice");
     assert!(others.load(Ordering::Relaxed) > 50);

@@ -114,7 +114,9 @@ async fn a_voter_whose_clock_is_an_hour_ahead_starts_no_job_early() {
 async fn gets_commands(nodes: &Nodes, process: &Process, case: &str) {
     let guilds = nodes.guilds();
     let all = process.count("INTERACTION_CREATE") + guilds.len();
-    guilds.iter().for_each(|it| drop(happen(&nodes.discord, *it, EventKind::InteractionCreate)));
+    guilds
+        .iter()
+        .for_each(|guild| drop(happen(&nodes.discord, *guild, EventKind::InteractionCreate)));
     process.until(case, |got| got.count("INTERACTION_CREATE") >= all).await;
 }
 

@@ -95,8 +95,10 @@ impl Handled {
     fn has_all(&self, truth: &simulator::Truth) -> bool {
         let events: BTreeSet<_> = self.events.lock().expect("no panic").iter().copied().collect();
         truth.sessions.iter().all(|session| {
-            let left_out = |it: &u64| session.skipped.iter().any(|range| range.contains(it));
-            (1..=session.last).all(|it| events.contains(&(session.shard, it)) || left_out(&it))
+            let left_out =
+                |sequence: &u64| session.skipped.iter().any(|range| range.contains(sequence));
+            (1..=session.last)
+                .all(|sequence| events.contains(&(session.shard, sequence)) || left_out(&sequence))
         })
     }
 }

@@ -162,7 +162,7 @@ async fn a_cluster_whose_certificates_have_expired_returns_after_three_weeks() {
         let status: serde_json::Value = api(&bench.dir("one"), "status", None::<&()>).await;
         status["nodes"]
             .as_array()
-            .is_some_and(|all| all.iter().filter(|it| it["role"] == "voter").count() == 2)
+            .is_some_and(|all| all.iter().filter(|node| node["role"] == "voter").count() == 2)
     })
     .await;
     join_all(nodes.into_iter().map(Node::shutdown)).await;
@@ -174,7 +174,7 @@ async fn a_cluster_whose_certificates_have_expired_returns_after_three_weeks() {
 
     let nodes = join_all(configs.into_iter().map(begin)).await;
 
-    let nodes: Vec<_> = nodes.into_iter().map(|it| it.expect("it returns")).collect();
+    let nodes: Vec<_> = nodes.into_iter().map(|result| result.expect("it returns")).collect();
     assert_eq!(nodes[0].state().nodes().len(), 3);
     join_all(nodes.into_iter().map(Node::shutdown)).await;
 }

@@ -19,7 +19,7 @@ async fn messages_and_guilds_are_decoded_as_twilight_decodes_them() {
         async {}
     });
     let count =
-        |name| events.lock().expect("no panic").iter().filter(|it| it.name() == name).count();
+        |name| events.lock().expect("no panic").iter().filter(|event| event.name() == name).count();
 
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
     until("events", async || count("MESSAGE_CREATE") >= 100 && count("GUILD_CREATE") >= 3).await;

@@ -25,7 +25,11 @@ async fn a_handoff_that_is_withdrawn_while_a_handler_runs_repeats_no_event() {
                     *blocked.lock().expect("no panic") = Some(context.cancelled().clone());
                 }
                 handled.send_modify(|all| all.push(context.sequence()));
-                is_open.subscribe().wait_for(|it| *it).await.expect("the test has a sender");
+                is_open
+                    .subscribe()
+                    .wait_for(|is_open| *is_open)
+                    .await
+                    .expect("the test has a sender");
             }
         }
     });

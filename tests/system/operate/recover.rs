@@ -28,7 +28,9 @@ async fn one_node_goes_on_resumes_every_shard_and_refuses_the_others() {
     cluster.start(vec![0]).await;
     let view = cluster.whole(1).await;
     assert!(
-        view.shards.iter().all(|row| row.epoch.as_ref().is_some_and(|it| it.starts_with("2.")))
+        view.shards
+            .iter()
+            .all(|row| row.epoch.as_ref().is_some_and(|epoch| epoch.starts_with("2.")))
     );
     let truth = cluster.discord.truth();
     assert_eq!(truth.identifies_accepted, identifies, "every session was resumed");

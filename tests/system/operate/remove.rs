@@ -13,7 +13,7 @@ async fn a_dead_node_is_forgotten_and_told_so_if_it_comes_back() {
 
     cluster.stop(2).await;
     cluster
-        .sees("it is lost", |view| view.nodes.iter().any(|it| it.name == "node-3" && it.lost))
+        .sees("it is lost", |view| view.nodes.iter().any(|node| node.name == "node-3" && node.lost))
         .await;
     let removed = cluster.apolo(0, &["remove", "node-3"]).await;
 

@@ -67,7 +67,11 @@ fn owners(view: &StatusView) -> Vec<(Option<String>, Option<String>)> {
 /// The connections to Discord: their ids, and whether they have ended.
 fn connected(cluster: &Cluster) -> Vec<(u64, bool)> {
     let truth = cluster.discord.truth();
-    let mut all: Vec<_> = truth.connections.iter().map(|it| (it.id, it.end.is_some())).collect();
+    let mut all: Vec<_> = truth
+        .connections
+        .iter()
+        .map(|connection| (connection.id, connection.end.is_some()))
+        .collect();
     all.sort_unstable();
     all
 }

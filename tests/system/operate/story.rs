@@ -151,7 +151,9 @@ async fn the_streams_send_status_and_events_and_resume_at_a_readers_last_event()
     let base = format!("http://{}/api/v1", cluster.places[0].config.http_addr);
 
     let whole = |text: &str| {
-        ["event: status\n", "event: shards\n", "event: ready\n"].iter().all(|it| text.contains(it))
+        ["event: status\n", "event: shards\n", "event: ready\n"]
+            .iter()
+            .all(|event| text.contains(event))
     };
     let status = read(format!("{base}/status/stream"), None, whole).await;
     let line = status.lines().find(|line| line.contains("\"total\":4")).expect("the shards");

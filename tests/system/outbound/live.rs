@@ -57,9 +57,9 @@ async fn a_trial_spends_what_it_says_breaks_no_rule_and_prints_no_secret() {
         !report.contains(&guild) && !text.contains(TOKEN) && !text.contains("hunter2"),
         "{text}"
     );
-    assert!(truth.sessions.iter().all(|it| !text.contains(&it.id)));
+    assert!(truth.sessions.iter().all(|session| !text.contains(&session.id)));
     until("all sessions have ended", async || {
-        discord.truth().sessions.iter().all(|it| it.end.is_some())
+        discord.truth().sessions.iter().all(|session| session.end.is_some())
     })
     .await;
 }
@@ -73,21 +73,24 @@ async fn each_behaviour_changes_only_its_own_finding() {
         discord.distort(ShardTotal::new(2).unwrap(), distortion);
     };
     let cases: [(Behaviour, _); 8] = [
-        ((|it| it.trim_at_heartbeat = false, |_| ()), ("trim", "ok", "was complete")),
+        ((|options| options.trim_at_heartbeat = false, |_| ()), ("trim", "ok", "was complete")),
         ((|_| (), Simulator::shorten_replays), ("buffer", "ok", "was shortened")),
         (
-            (|it| it.buffer = Some(95), Simulator::shorten_replays),
+            (|options| options.buffer = Some(95), Simulator::shorten_replays),
             ("buffer", "failure", "was shortened"),
         ),
-        ((|it| it.resume_takes_over = false, |_| ()), ("takeover", "failure", "was refused")),
         (
-            (|it| it.session_timeout = Duration::from_secs(3), |_| ()),
+            (|options| options.resume_takes_over = false, |_| ()),
+            ("takeover", "failure", "was refused"),
+        ),
+        (
+            (|options| options.session_timeout = Duration::from_secs(3), |_| ()),
             ("away", "failure", "was refused"),
         ),
         ((|_| (), distorts), ("events", "warning", "only one got")),
-        ((|it| it.replay_ready = true, |_| ()), ("trim", "ok", "was refused")),
+        ((|options| options.replay_ready = true, |_| ()), ("trim", "ok", "was refused")),
         (
-            (|it| (it.ready_at_zero, it.omit_unavailable) = (true, true), |_| ()),
+            (|options| (options.ready_at_zero, options.omit_unavailable) = (true, true), |_| ()),
             ("replay", "ok", "was complete"),
         ),
     ];
@@ -103,7 +106,10 @@ async fn each_behaviour_changes_only_its_own_finding() {
 
         report.finds(check, verdict, detail);
         let others = ["replay", "trim", "buffer", "away", "takeover", "events"];
-        others.into_iter().filter(|it| *it != check).for_each(|it| report.finds(it, "ok", ""));
+        others
+            .into_iter()
+            .filter(|other| *other != check)
+            .for_each(|other| report.finds(other, "ok", ""));
         assert!(discord.truth().broken.is_empty(), "{:?}", discord.truth().broken);
     }))
     .await;

@@ -51,8 +51,11 @@ impl Report {
     #[track_caller]
     fn finds(&self, check: &str, verdict: &str, detail: &str) {
         let findings: Vec<Value> = serde_json::from_slice(&self.0.stdout).unwrap_or_default();
-        let found = findings.iter().find(|it| it["check"] == check && it["verdict"] == verdict);
-        let is_found = found.is_some_and(|it| it["detail"].as_str().unwrap().contains(detail));
+        let found = findings
+            .iter()
+            .find(|finding| finding["check"] == check && finding["verdict"] == verdict);
+        let is_found =
+            found.is_some_and(|finding| finding["detail"].as_str().unwrap().contains(detail));
         assert!(is_found, "no {check}, {verdict}, {detail:?} in {}", said(&self.0));
         assert!(verdict != "failure" || self.0.status.code() == Some(1));
     }

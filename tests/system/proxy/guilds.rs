@@ -44,7 +44,9 @@ async fn nothing_follows_a_ready_until_it_has_been_read() {
 
     bot.say(&json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } })).await;
 
-    assert!(bot.frame().await.is_ok_and(|it| it.is_some_and(|it| it["t"] == "READY")));
+    assert!(
+        bot.frame().await.is_ok_and(|result| result.is_some_and(|frame| frame["t"] == "READY"))
+    );
     assert_eq!(bot.frame().await, Ok(None), "a ping after READY");
     bot.event("GUILD_CREATE").await;
 }

@@ -32,7 +32,8 @@ async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of
         let start =
             |index| Process::start(nodes.gateway((round + index as usize + 1) % 3), [index, total]);
         let new = join_all((0..total).map(start)).await;
-        chat.reaches(|| new.iter().flat_map(|it| it.got().messages.clone()).collect()).await;
+        chat.reaches(|| new.iter().flat_map(|process| process.got().messages.clone()).collect())
+            .await;
         for old in &mut all {
             old.kill().await;
         }
@@ -120,5 +121,5 @@ async fn a_process_that_takes_over_again_keeps_its_session_and_its_presence() {
     has_updates(3).await;
     repeated(&[&old, &new], &chat.stop().await).await;
     nodes.is_known_to(&old, [0, 1]).await;
-    assert_eq!(["READY", "op 9"].map(|it| old.count(it)), [1, 0]);
+    assert_eq!(["READY", "op 9"].map(|name| old.count(name)), [1, 0]);
 }

@@ -35,7 +35,7 @@ async fn has_shards(nodes: &mut Nodes, total: u32) {
 
 async fn is_blocked_by(nodes: &Nodes, cause: &str) {
     let obstacle = async || nodes.view(0).await?.resharding?.obstacle;
-    until(cause, async || obstacle().await.is_some_and(|it| it.contains(cause))).await;
+    until(cause, async || obstacle().await.is_some_and(|obstacle| obstacle.contains(cause))).await;
     assert!(said(&nodes.reshard(0, "").await).contains(cause));
     assert!(nodes.metric("apolo_reshard_blocked").await > 0.0);
 }
@@ -60,7 +60,7 @@ async fn a_nearly_full_shard_is_split_and_the_bot_notices_nothing() {
     has_shards(&mut nodes, 3).await;
     chat.goes_on(10).await;
     assert_eq!(repeated(&[&process], &chat.stop().await).await, 0);
-    let counts = ["READY", "GUILD_CREATE", "GUILD_DELETE"].map(|it| process.count(it));
+    let counts = ["READY", "GUILD_CREATE", "GUILD_DELETE"].map(|name| process.count(name));
     assert_eq!((counts, nodes.discord.truth().identifies_accepted), ([1, 2_010, 0], 4));
 }
 
@@ -142,7 +142,7 @@ async fn a_bot_that_outgrows_its_shard_while_running_or_stopped_gets_all_its_gui
         nodes.discord.grow(700);
         if is_stopped {
             nodes.run(0);
-            until("it runs", async || nodes.view(0).await.is_some_and(|it| it.lease)).await;
+            until("it runs", async || nodes.view(0).await.is_some_and(|view| view.lease)).await;
             process = Process::identify(nodes.gateway(0), [0, 1]).await;
         }
 
@@ -177,7 +177,7 @@ async fn reshard_with_mismatches(
             let kind =
                 if nth % 7 == 0 { EventKind::MessageDelete } else { EventKind::MessageCreate };
             let event = nodes.discord.happen(guild, kind).ok();
-            sent.extend(event.filter(|it| it.kind == EventKind::MessageCreate));
+            sent.extend(event.filter(|event| event.kind == EventKind::MessageCreate));
         }
     };
     let change = async {
@@ -222,7 +222,7 @@ async fn missing_doubled_and_reordered_events_prevent_no_switch() {
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn with_one_mismatch_in_a_thousand_each_switch_comes_within_a_minute() {
     let setting =
-        |name, default: u32| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+        |name, default: u32| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let mut nodes = Nodes::start(3, &[PATIENT]).await;
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
 

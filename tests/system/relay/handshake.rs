@@ -76,10 +76,10 @@ async fn ninety_six_bot_shards_are_all_connected_at_once() {
         join_all((0..96).map(|index| Process::start(nodes.gateway(0), [index, 96]))).await;
 
     assert_eq!(
-        processes.iter().map(|it| it.got().guilds.len()).sum::<usize>(),
+        processes.iter().map(|process| process.got().guilds.len()).sum::<usize>(),
         nodes.guilds().len()
     );
-    assert!(processes.iter().all(|it| it.got().closed.is_none()));
+    assert!(processes.iter().all(|process| process.got().closed.is_none()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ async fn prints(nodes: &Nodes, nth: usize, command: &str, text: &str) {
 
 async fn notes(nodes: &Nodes, nth: usize, text: &str) {
     until(text, async || {
-        nodes.get(nth, "api/v1/cluster").await.is_some_and(|it| it.contains(text))
+        nodes.get(nth, "api/v1/cluster").await.is_some_and(|body| body.contains(text))
     })
     .await;
 }
@@ -59,7 +59,7 @@ async fn commands_count_wherever_they_arrive_are_delivered_and_are_answered() {
 async fn a_node_names_paused_nodes_and_the_missing_quorum() {
     let nodes = Nodes::start(3, &[]).await;
     // A cluster begins in an older format, in which nodes do not ask for each other's health.
-    let is_newest = async || nodes.view(0).await.is_some_and(|it| it.format == Format::MAX);
+    let is_newest = async || nodes.view(0).await.is_some_and(|view| view.format == Format::MAX);
     until("the newest format", is_newest).await;
 
     (1..3).for_each(|nth| nodes.signal(nth, "STOP"));

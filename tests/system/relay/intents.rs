@@ -30,7 +30,8 @@ async fn launch(count: usize, shards: u32) -> Nodes {
     for nth in 0..count {
         let url = format!("http://{}/api/v10/gateway/bot", nodes.gateway(nth));
         let ask = || client.get(&url).header("authorization", format!("Bot {TOKEN}")).send();
-        until("the gateway", async || ask().await.is_ok_and(|it| it.status().is_success())).await;
+        until("the gateway", async || ask().await.is_ok_and(|answer| answer.status().is_success()))
+            .await;
     }
     nodes
 }
@@ -40,8 +41,13 @@ async fn identify(nodes: &Nodes, nth: usize, more: u64) -> Process {
 }
 
 async fn has_switched(nodes: &Nodes) {
-    let is_done =
-        async || nodes.view(0).await.and_then(|it| it.resharding).is_some_and(|it| it.set > 0);
+    let is_done = async || {
+        nodes
+            .view(0)
+            .await
+            .and_then(|view| view.resharding)
+            .is_some_and(|resharding| resharding.set > 0)
+    };
     until("the switch", is_done).await;
 }
 

@@ -102,8 +102,8 @@ async fn the_start_a_query_and_the_doctor_have_the_user_agent_that_discord_needs
 
     assert_eq!(member.status(), 404);
     let records = nodes.discord.rest_records();
-    assert!(records.iter().all(|it| it.status != 403), "{records:?}");
-    assert!(records.iter().any(|it| it.request == "GET /gateway"), "{records:?}");
+    assert!(records.iter().all(|record| record.status != 403), "{records:?}");
+    assert!(records.iter().any(|record| record.request == "GET /gateway"), "{records:?}");
     let unnamed = reqwest::get(format!("{}/gateway", nodes.discord.api_url())).await.unwrap();
     assert_eq!(unnamed.status(), 403);
 }
@@ -133,14 +133,20 @@ async fn thousands_of_queries_during_an_outage_of_the_gateway_each_get_503() {
     until("an answer", is_answered).await;
     nodes.discord.inject(Fault::Down).unwrap();
     until("the node has noticed", async || {
-        nodes.view(0).await.and_then(|it| it.health).is_some_and(|it| it.ready_shards == 0)
+        nodes
+            .view(0)
+            .await
+            .and_then(|view| view.health)
+            .is_some_and(|health| health.ready_shards == 0)
     })
     .await;
 
     let answers = join_all((0..3_000).map(|_| status_line(&nodes, &path))).await;
 
-    let lines = answers.into_iter().map(|it| it.map_or_else(|it| it.to_string(), |it| it.0));
-    let others: Vec<_> = lines.filter(|it| !it.starts_with("HTTP/1.1 503")).collect();
+    let lines = answers
+        .into_iter()
+        .map(|result| result.map_or_else(|error| error.to_string(), |answer| answer.0));
+    let others: Vec<_> = lines.filter(|line| !line.starts_with("HTTP/1.1 503")).collect();
     assert!(others.is_empty(), "{} others, such as {:?}", others.len(), others[0]);
     nodes.discord.clear_faults();
     until("an answer", is_answered).await;

@@ -93,7 +93,8 @@ impl Chat {
 
 /// Waits until the processes together have got all these messages. Returns how many they have got more than once.
 async fn repeated(processes: &[&Process], messages: &[String]) -> usize {
-    let got = || processes.iter().flat_map(|it| it.got().messages.clone()).collect::<Vec<_>>();
+    let got =
+        || processes.iter().flat_map(|process| process.got().messages.clone()).collect::<Vec<_>>();
     let has_all = async || {
         let got: BTreeSet<_> = got().into_iter().collect();
         messages.iter().all(|id| got.contains(id))

@@ -30,7 +30,7 @@ async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_betw
     let staying = nodes.discord.guild_ids(shard, nodes.shards).len() - 1;
     process.until("the guilds have returned", |got| got.count("outage") == staying).await;
     nodes.is_known_to(&process, [0, 1]).await;
-    assert_eq!(["join", "leave", "READY", "op 9"].map(|it| process.count(it)), [1, 1, 1, 0]);
+    assert_eq!(["join", "leave", "READY", "op 9"].map(|name| process.count(name)), [1, 1, 1, 0]);
 }
 
 /// discordgo has one event for an outage and for a leave, and identifies again on the same connection after op 9.

@@ -18,7 +18,11 @@ use super::{Chat, lookup::Website, repeated, voice};
 /// Checks that a process has had one session, and no event about a guild's coming or going.
 pub(super) fn assert_undisturbed(process: &Process) {
     let disturbances = ["op 7", "op 9", "RESUMED", "join", "leave", "outage", "repeated role"];
-    assert_eq!(disturbances.map(|it| process.count(it)), [0; 7], "{disturbances:?}");
+    assert_eq!(
+        disturbances.map(|disturbance| process.count(disturbance)),
+        [0; 7],
+        "{disturbances:?}"
+    );
     let got = process.got();
     assert_eq!((got.closed, got.count("GUILD_CREATE")), (None, got.named.len()));
 }
@@ -85,7 +89,7 @@ async fn refused_altered_or_late_new_shards_never_take_over_and_the_command_name
     nodes.discord.distort(total, distortion);
     let command = nodes.reshard(0, "2 --yes");
     let has_problem =
-        |text| move |side: SideSetView| side.problem.is_some_and(|it| it.contains(text));
+        |text| move |side: SideSetView| side.problem.is_some_and(|problem| problem.contains(text));
     side_set_is(&nodes, "altered events", has_problem("has no equal")).await;
     side_set_is(&nodes, "their type", has_problem("GUILD_ROLE_CREATE of")).await;
     (distortion.alters, distortion.delay_ms) = (false, 3_000);

@@ -29,7 +29,7 @@ async fn post(port: SocketAddr, path: &str) -> reqwest::Response {
 /// The statuses with which Discord has answered requests for this path.
 fn statuses(nodes: &Nodes, path: &str) -> Vec<u16> {
     let records = nodes.discord.rest_records().into_iter();
-    records.filter(|it| it.request.ends_with(path)).map(|it| it.status).collect()
+    records.filter(|record| record.request.ends_with(path)).map(|record| record.status).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +56,7 @@ async fn three_nodes_share_a_bucket_and_any_of_them_shows_all_requests() {
             serde_json::from_slice(&output.expect("it runs").stdout).unwrap_or_default();
         let row = &rest["routes"][0];
         let statuses = row["statuses"].as_array().into_iter().flatten();
-        let counts = statuses.map(|it| &it["count"]).chain([&row["refused"]]);
+        let counts = statuses.map(|status| &status["count"]).chain([&row["refused"]]);
         row["route"] == "POST /channels/:id/typing"
             && counts.filter_map(Value::as_u64).sum::<u64>() == 3 * rounds.get()
     })
@@ -160,7 +160,7 @@ async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
             for _ in 0..2 {
                 let answer: Value = send("POST", path, &message).await.json().await.unwrap();
                 assert!(
-                    answer["retry_after"].as_u64().is_some_and(|it| wait_ms.contains(&it)),
+                    answer["retry_after"].as_u64().is_some_and(|wait| wait_ms.contains(&wait)),
                     "{answer}"
                 );
             }
@@ -173,7 +173,7 @@ async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
 async fn without_a_version_a_refusal_has_the_unit_that_discord_has_used_or_seconds() {
     let (nodes, mut limits) = (Nodes::start(1, &[]).await, RestLimits::default());
     limits.hidden = ["POST /webhooks/1/*", "POST /webhooks/2/*"]
-        .map(|it| HiddenLimit::new(it, 0, 600_000))
+        .map(|route| HiddenLimit::new(route, 0, 600_000))
         .into();
     (limits.bucket_size, limits.bucket_ms) = (1, 600_000);
     let refusal = async |path: &str| loop {

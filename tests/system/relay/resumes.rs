@@ -13,8 +13,8 @@ async fn small_node() -> Nodes {
 
 /// Checks that the status, the log and a metric name a loss. Returns the text of the status.
 async fn is_named(nodes: &Nodes, kind: &str, logged: &str, metric: &str) -> String {
-    let troubles = async || nodes.view(0).await.map(|it| it.troubles).unwrap_or_default();
-    until(kind, async || troubles().await.iter().any(|it| it.kind == kind)).await;
+    let troubles = async || nodes.view(0).await.map(|view| view.troubles).unwrap_or_default();
+    until(kind, async || troubles().await.iter().any(|trouble| trouble.kind == kind)).await;
     until(logged, async || nodes.log(0).contains(logged)).await;
     assert!(nodes.metric(metric).await > 0.0);
     harness::said(&nodes.apolo(0, &["status"]))

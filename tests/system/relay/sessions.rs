@@ -33,7 +33,7 @@ async fn a_process_resumes_elsewhere_when_its_entry_node_stops_or_is_killed() {
     repeated(&[&process], &chat.stop().await).await;
 
     nodes.is_known_to(&process, [0, 1]).await;
-    assert_eq!(["RESUMED", "op 9", "outage"].map(|it| process.count(it)), [2, 0, 0]);
+    assert_eq!(["RESUMED", "op 9", "outage"].map(|name| process.count(name)), [2, 0, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,11 +46,14 @@ async fn a_process_keeps_its_connection_and_its_commands_through_a_false_loss_of
     chat.goes_on(50).await;
 
     nodes.signal(entry, "STOP");
-    let is_lost =
-        async || nodes.view(leader).await.is_some_and(|it| it.nodes.iter().any(|node| node.lost));
+    let is_lost = async || {
+        nodes.view(leader).await.is_some_and(|view| view.nodes.iter().any(|node| node.lost))
+    };
     until("the entry node is lost", is_lost).await;
     let guilds = nodes.guilds();
-    guilds.iter().for_each(|it| drop(happen(&nodes.discord, *it, EventKind::InteractionCreate)));
+    guilds
+        .iter()
+        .for_each(|guild| drop(happen(&nodes.discord, *guild, EventKind::InteractionCreate)));
     nodes.signal(entry, "CONT");
     chat.goes_on(100).await;
 

@@ -49,7 +49,7 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
         let view = gateway(&nodes, 2).await;
         view.bot_shards[1].backlog.events == unserved.len() as u64
             && view.bot_shards[0].status == BotShardStatus::Connected
-            && view.waiting.iter().map(|it| it.reason).eq([WaitReason::Spare])
+            && view.waiting.iter().map(|process| process.reason).eq([WaitReason::Spare])
             && view.bypassed_by.is_empty()
     };
     until("the backlogs of all nodes are summed", has_all).await;
@@ -166,7 +166,7 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
         let text = reqwest::get(format!("{url}/api/v1/status")).await.ok()?.text().await.ok()?;
         let view: apolo::http::StatusView = serde_json::from_str(&text).ok()?;
         let row = view.gateway?.bot_shards.pop()?;
-        row.process.filter(|_| row.status == BotShardStatus::Connected).map(|it| it.node)
+        row.process.filter(|_| row.status == BotShardStatus::Connected).map(|process| process.node)
     };
     until("the bot has its guilds", async || entry().await.is_some()).await;
     // As the README says: without a second copy of its guilds, a moved shard can't tell what the bot has missed.
@@ -188,9 +188,9 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
     let waiting = async || {
         let text = reqwest::get(format!("{url}/api/v1/status")).await.ok()?.text().await.ok()?;
         let view: apolo::http::StatusView = serde_json::from_str(&text).ok()?;
-        view.gateway.map(|it| it.backlog.events)
+        view.gateway.map(|gateway| gateway.backlog.events)
     };
-    until("events wait for the bot", async || waiting().await.is_some_and(|it| it > 0)).await;
+    until("events wait for the bot", async || waiting().await.is_some_and(|count| count > 0)).await;
     dev.says("was restarted").await;
     dev.process.signal("INT");
     dev.says("events were still waiting for it").await;

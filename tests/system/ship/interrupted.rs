@@ -96,7 +96,7 @@ async fn at_each_step(mishap: Mishap) {
 
         let (after, context) = (rig.versions(), format!("{moment}: {said}"));
         if !moment.starts_with("IDLE") {
-            assert!(status.is_none_or(|it| it == 1), "{context}");
+            assert!(status.is_none_or(|status| status == 1), "{context}");
             assert_eq!(after, before, "{context}");
         } else if status.is_none() {
             assert!(after[at] == new && !after.contains(&0), "{after:?} after {context}");

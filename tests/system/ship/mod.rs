@@ -58,6 +58,6 @@ async fn a_commit_reaches_a_machine_that_was_off_and_a_broken_one_leaves_no_trac
 }
 
 async fn until_it_has_a_lease(rig: &Rig, nth: usize) {
-    let has_lease = async || rig.machines.nodes.view(nth).await.is_some_and(|it| it.lease);
+    let has_lease = async || rig.machines.nodes.view(nth).await.is_some_and(|view| view.lease);
     harness::until("the node is back", has_lease).await;
 }

@@ -86,7 +86,7 @@ async fn tags_force_pushes_submodules_and_rollbacks_reach_every_machine() {
 async fn only_its_own_drains_are_ended_and_a_node_with_a_copy_is_never_drained() {
     let Some(mut rig) = Rig::new(&allowing_all()).await else { return };
     let at = rig.machines.places(0).await[0];
-    let [owners, failing] = [1, 2].map(|it| (at + it) % 3);
+    let [owners, failing] = [1, 2].map(|offset| (at + offset) % 3);
     rig.machines.succeed(at, &format!("apolo drain {}", name(owners)));
     rig.push("");
 

@@ -100,7 +100,8 @@ async fn say_waits_for_a_deferred_answer_that_comes_as_a_form() {
 async fn the_time_of_an_embed_comes_back_in_discords_form() {
     let (simulator, _client, guild) = connected().await;
     let guild = simulator.guild(guild).unwrap();
-    let channel = guild["channels"].as_array().unwrap().iter().find(|it| it["type"] == 0).unwrap();
+    let channel =
+        guild["channels"].as_array().unwrap().iter().find(|channel| channel["type"] == 0).unwrap();
     let request = format!("POST /channels/{}/messages", text(&channel["id"]));
     let post = async |time: &str| {
         call(&simulator, &request, json!({ "embeds": [{ "timestamp": time }] })).await
@@ -189,7 +190,8 @@ async fn messages_of_users_are_read_and_deleted_in_bulk() {
     let path = format!("/channels/{}/messages", guild.0 + 2);
 
     let latest = done(&simulator, &format!("GET {path}?limit=2"), Value::Null).await;
-    let ids: Value = latest.as_array().unwrap().iter().map(|it| it["id"].clone()).collect();
+    let ids: Value =
+        latest.as_array().unwrap().iter().map(|message| message["id"].clone()).collect();
     let read = format!("GET {path}/{}", text(&ids[0]));
     assert_eq!(done(&simulator, &read, Value::Null).await, latest[0]);
     done(&simulator, &format!("POST {path}/bulk-delete"), json!({ "messages": ids })).await;
@@ -227,7 +229,7 @@ async fn moderation_has_events_and_no_later_event_undoes_it() {
     }
     let now = simulator.guild(guild).unwrap();
     let channels: BTreeSet<_> =
-        now["channels"].as_array().unwrap().iter().map(|it| text(&it["id"])).collect();
+        now["channels"].as_array().unwrap().iter().map(|channel| text(&channel["id"])).collect();
     assert!(channels.contains(text(&channel["id"])) && !channels.contains(&*old.to_string()));
     assert!(now["roles"].as_array().unwrap().contains(&role));
     assert!(member["roles"].as_array().unwrap().contains(&role["id"]));

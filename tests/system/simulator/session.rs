@@ -49,7 +49,7 @@ async fn an_identify_is_answered_while_another_shard_still_gets_its_guilds() {
 
     // The test and the simulator share one thread, so this depends on turns, and not on time.
     let truth = simulator.truth();
-    let session = truth.sessions.iter().find(|it| it.shard == 0).unwrap();
+    let session = truth.sessions.iter().find(|session| session.shard == 0).unwrap();
     assert!(session.sent < session.opening, "{session:?}");
 }
 
@@ -301,8 +301,10 @@ async fn connections_overlap_only_if_the_client_has_not_closed_the_old_one() {
 
         let mut new = Client::resume(&simulator.gateway_url(), session, 21).await;
         new.sequences_until("RESUMED").await;
-        let truth =
-            until(&simulator, |truth| truth.connections.iter().any(|it| it.end.is_some())).await;
+        let truth = until(&simulator, |truth| {
+            truth.connections.iter().any(|connection| connection.end.is_some())
+        })
+        .await;
 
         assert_eq!(truth.overlaps(0), overlaps);
     }

@@ -40,7 +40,7 @@ async fn a_deploy_keeps_the_changes_of_a_file_that_the_bot_holds_in_memory() {
     line.signal(Signal::HUP);
 
     bot.message_reaches(bot.pid("ready", 1).await).await;
-    let paid: Vec<u32> = bot.reported("paid").iter().map(|it| it.parse().unwrap()).collect();
+    let paid: Vec<u32> = bot.reported("paid").iter().map(|id| id.parse().unwrap()).collect();
     assert!(paid.is_sorted_by(|one, next| one < next), "{paid:?}");
 }
 

@@ -100,7 +100,11 @@ impl BotFolder {
     /// The rest of each line that begins with this word.
     fn reported(&self, word: &str) -> Vec<String> {
         let start = format!("{word} ");
-        self.said().lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+        self.said()
+            .lines()
+            .filter_map(|line| line.strip_prefix(&start))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Waits for the nth report of a process id, counted from 0.
@@ -166,7 +170,7 @@ fn process_status(pid: Pid) -> Option<String> {
 }
 
 fn is_running(pid: Pid) -> bool {
-    process_status(pid).is_some_and(|it| !it.contains("State:\tZ"))
+    process_status(pid).is_some_and(|status| !status.contains("State:\tZ"))
 }
 
 async fn has_ended(pid: Pid) {
@@ -179,7 +183,8 @@ fn has_discord_js() -> bool {
 
 /// Whether a line works on this machine. If not, the test is skipped.
 fn works(line: &str) -> bool {
-    let works = Command::new("sh").args(["-c", line]).output().is_ok_and(|it| it.status.success());
+    let works =
+        Command::new("sh").args(["-c", line]).output().is_ok_and(|output| output.status.success());
     if !works {
         skips::skip(format_args!("`{line}` fails"));
     }

@@ -112,7 +112,7 @@ async fn a_slow_build_that_calls_discords_api_is_deployed() {
     bot.write("start.sh", &format!("python3 -I build.py && exec {command}"));
     let looks = || {
         let requests = bot.discord.rest_records().into_iter();
-        requests.filter(|it| it.request == "GET /gateway/bot").count()
+        requests.filter(|request| request.request == "GET /gateway/bot").count()
     };
     // Only now are requests recorded.
     bot.discord.set_rest_limits(Some(RestLimits::default()));

@@ -85,7 +85,7 @@ async fn a_bot_keeps_its_terminal_and_every_byte_that_it_writes() {
         let screen = fs::read(bot.folder.path().join("screen")).unwrap();
         let expected = b"<31 97 \x1b[31mred\x1b[0m\r\n\xfferror\r\n>";
         assert!(
-            screen.windows(expected.len()).any(|it| it == expected),
+            screen.windows(expected.len()).any(|window| window == expected),
             "{}",
             screen.escape_ascii()
         );
@@ -162,7 +162,9 @@ async fn the_logs_have_only_the_bots_lines_of_a_shared_file_even_after_it_was_em
         let mut command = bot.command("$APOLO logs");
         let text =
             String::from_utf8(command.stdout(Stdio::piped()).output().unwrap().stdout).unwrap();
-        text.lines().filter_map(|it| Some(it.split_once("] ")?.1.to_owned())).collect::<Vec<_>>()
+        text.lines()
+            .filter_map(|line| Some(line.split_once("] ")?.1.to_owned()))
+            .collect::<Vec<_>>()
     };
     line.type_in("one\n");
     until("the first line", async || logs() == ["one"]).await;

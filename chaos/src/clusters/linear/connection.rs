@@ -64,7 +64,7 @@ impl Connection {
         self.0.flush().await?;
         let malformed = || io::Error::from(io::ErrorKind::InvalidData);
         let status = self.line().await?;
-        let status = status.split(' ').nth(1).and_then(|it| it.parse().ok());
+        let status = status.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.ok_or_else(malformed)?;
         let mut length = None;
         loop {
@@ -76,7 +76,8 @@ impl Connection {
                 length = value.trim().parse().ok();
             }
         }
-        let length: usize = length.filter(|it| *it <= BODY_BYTES_MAX).ok_or_else(malformed)?;
+        let length: usize =
+            length.filter(|length| *length <= BODY_BYTES_MAX).ok_or_else(malformed)?;
         let mut body = vec![0; length];
         self.0.read_exact(&mut body).await?;
         Ok((status, body))
@@ -135,7 +136,7 @@ fn conflict(why: &str) -> Option<OperationResult> {
         return Some(OperationResult::Nothing);
     }
     let digits = |c: char| c.is_ascii_digit();
-    let number = why.split(|c| !digits(c)).find(|it| !it.is_empty());
+    let number = why.split(|c| !digits(c)).find(|part| !part.is_empty());
     let current = number.and_then(|number| number.parse().ok());
     let mismatch = KvRefusal::Mismatch { current }.to_string();
     (why == mismatch).then_some(OperationResult::Done(Answer::Mismatch { current }))

@@ -201,7 +201,7 @@ fn stall(history: &History) -> Duration {
 
 /// The longest time from a request to its answer.
 fn slowest(history: &History) -> Duration {
-    let answered = history.0.iter().filter(|it| it.returned_ns() < u64::MAX);
-    let longest = answered.map(|it| it.returned_ns() - it.called_ns).max();
+    let answered = history.0.iter().filter(|operation| operation.returned_ns() < u64::MAX);
+    let longest = answered.map(|operation| operation.returned_ns() - operation.called_ns).max();
     Duration::from_nanos(longest.unwrap_or_default())
 }

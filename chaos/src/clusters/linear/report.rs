@@ -63,7 +63,7 @@ impl LinearReport {
     pub fn holds(&self) -> bool {
         self.recorded.len() == self.histories
             && self.failed().is_none()
-            && self.recorded.iter().all(|it| it.answered >= self.operations)
+            && self.recorded.iter().all(|history| history.answered >= self.operations)
     }
 
     /// Whether the faults had an effect: the leadership moved, and some operations failed or had an unknown outcome. A
@@ -71,10 +71,10 @@ impl LinearReport {
     #[must_use]
     pub fn is_hard(&self) -> bool {
         let any = |felt: fn(&Recorded) -> bool| self.recorded.iter().any(felt);
-        any(|it| it.new_leader)
-            && any(|it| it.unknown > 0)
-            && any(|it| it.refused > 0)
-            && any(|it| it.unread > 0)
+        any(|history| history.new_leader)
+            && any(|history| history.unknown > 0)
+            && any(|history| history.refused > 0)
+            && any(|history| history.unread > 0)
     }
 
     fn sum(&self, of: fn(&Recorded) -> usize) -> usize {
@@ -87,9 +87,11 @@ impl fmt::Display for LinearReport {
         let count = self.recorded.len();
         let Self { nodes, operations, .. } = self;
         writeln!(f, "histories          {count}, {nodes} nodes, {CLIENTS} clients")?;
-        let [answered, unknown] = [self.sum(|it| it.answered), self.sum(|it| it.unknown)];
-        let [refused, unread] = [self.sum(|it| it.refused), self.sum(|it| it.unread)];
-        let least = self.recorded.iter().map(|it| it.answered).min().unwrap_or(0);
+        let [answered, unknown] =
+            [self.sum(|history| history.answered), self.sum(|history| history.unknown)];
+        let [refused, unread] =
+            [self.sum(|history| history.refused), self.sum(|history| history.unread)];
+        let least = self.recorded.iter().map(|history| history.answered).min().unwrap_or(0);
         writeln!(f, "operations         {answered} answered, {least} in a history at least")?;
         writeln!(f, "                   ({operations} wanted)")?;
         writeln!(
@@ -97,7 +99,7 @@ impl fmt::Display for LinearReport {
             "without an answer  {unknown} changes in doubt, {refused} operations refused,"
         )?;
         writeln!(f, "                   {unread} reads failed")?;
-        let leaders = self.recorded.iter().filter(|it| it.new_leader).count();
+        let leaders = self.recorded.iter().filter(|history| history.new_leader).count();
         writeln!(f, "leaders            {leaders} faults after which another node led")?;
         if let Some(reason) = &self.without_cuts {
             writeln!(f, "no cuts            {reason}")?;
@@ -108,18 +110,19 @@ impl fmt::Display for LinearReport {
         }
         for (fault, recorded) in faults {
             let sum = |of: fn(&Recorded) -> usize| recorded.iter().copied().map(of).sum::<usize>();
-            let terms: u64 = recorded.iter().map(|it| it.terms).sum();
-            let stall = recorded.iter().map(|it| it.stall).max().unwrap_or_default();
-            let slowest = recorded.iter().map(|it| it.slowest).max().unwrap_or_default();
+            let terms: u64 = recorded.iter().map(|history| history.terms).sum();
+            let stall = recorded.iter().map(|history| history.stall).max().unwrap_or_default();
+            let slowest = recorded.iter().map(|history| history.slowest).max().unwrap_or_default();
             writeln!(
                 f,
                 "{fault} {:>4} histories, {:>7} answered, {:>5} in doubt, {terms:>3} terms, stall {stall:.2?}, slowest answer {slowest:.2?} at most",
                 recorded.len(),
-                sum(|it| it.answered),
-                sum(|it| it.unknown),
+                sum(|history| history.answered),
+                sum(|history| history.unknown),
             )?;
         }
-        let slowest = self.recorded.iter().map(|it| it.checked_in).max().unwrap_or_default();
+        let slowest =
+            self.recorded.iter().map(|history| history.checked_in).max().unwrap_or_default();
         writeln!(f, "checked            in {slowest:.2?} each at most")?;
         let Some(failed) = self.failed() else {
             return write!(f, "verdict            linearizable");

@@ -161,9 +161,9 @@ fn reason(path: &str, answer: &str) -> (String, String) {
     let Ok(readiness) = serde_json::from_str::<Readiness>(body) else {
         return (format!("{path}: {}", head.lines().next().unwrap_or_default()), body.to_owned());
     };
-    let failing = readiness.conditions.iter().filter(|it| !it.holds);
+    let failing = readiness.conditions.iter().filter(|condition| !condition.holds);
     let (names, details): (Vec<_>, Vec<_>) =
-        failing.map(|it| (it.name.as_str(), it.detail.as_str())).unzip();
+        failing.map(|condition| (condition.name.as_str(), condition.detail.as_str())).unzip();
     (format!("{path}: {}", names.join(", ")), details.join("; "))
 }
 

@@ -110,7 +110,9 @@ impl Shared {
     async fn choose(&self, last: usize) -> usize {
         for nth in self.in_turn(last) {
             let Some(probe) = self.servers[nth].probe else { return nth };
-            if read_json::<Readiness>(probe, "/ready?for=gateway").await.is_some_and(|it| it.ready)
+            if read_json::<Readiness>(probe, "/ready?for=gateway")
+                .await
+                .is_some_and(|readiness| readiness.ready)
             {
                 return nth;
             }

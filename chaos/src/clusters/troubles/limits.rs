@@ -63,7 +63,7 @@ pub(super) fn losses(
         T::RestartAll => [0, all_shards(8), 0],
         _ => [0; 3],
     };
-    let [messages, commands, identifies] = known_limits.map(|it| it as usize);
+    let [messages, commands, identifies] = known_limits.map(|limit| limit as usize);
     let late_goal = match trouble {
         T::EntryPause => direct.late_commands() + AS_DIRECT_BUT_FOR,
         _ => bot.commands / 100,

@@ -42,7 +42,7 @@ impl Load {
     pub(super) async fn run(&self, simulator: &Simulator, shards: u32, rate: u64) -> Vec<Sent> {
         let total = ShardTotal::new(shards).expect("a row has shards");
         let guilds: Vec<_> =
-            (0..shards).map(|it| simulator.guild_ids(ShardId(it), total)).collect();
+            (0..shards).map(|shard| simulator.guild_ids(ShardId(shard), total)).collect();
         let kinds = [
             (EventKind::InteractionCreate, COMMANDS_PER_SECOND),
             (EventKind::MessageCreate, rate.saturating_sub(COMMANDS_PER_SECOND)),

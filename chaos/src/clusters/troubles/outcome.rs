@@ -80,13 +80,18 @@ impl Outcome {
             (figure, limit.is_none_or(|limit| value <= limit)),
             ("lost commands", bot.lost_commands == 0 || !(is_planned || self.trouble == T::Busy)),
             ("repeats", bot.repeated == 0 || !is_planned),
-            ("storm", self.observed.attempts.is_none_or(|it| it <= ATTEMPTS_MAX)),
+            ("storm", self.observed.attempts.is_none_or(|attempts| attempts <= ATTEMPTS_MAX)),
             ("no commands were sent", bot.commands > 0),
             ("machine overloaded", self.direct.delays[0] <= DIRECT_MEDIAN_MAX),
             // That trouble starves the load too.
             ("the load fell behind", kept_rate || self.trouble == T::Busy),
             ("double answer", bot.answered_twice == 0),
-            ("status", self.named_after.iter().all(|it| it.is_some_and(|it| it <= NAMED_WITHIN))),
+            (
+                "status",
+                self.named_after
+                    .iter()
+                    .all(|named_after| named_after.is_some_and(|delay| delay <= NAMED_WITHIN)),
+            ),
         ];
         let others = goals.into_iter().filter(|(_, holds)| !holds).map(|(miss, _)| miss.to_owned());
         self.losses_above(Loss::limit).into_iter().chain(others).chain(self.exits.clone()).collect()
@@ -183,7 +188,7 @@ mod tests {
     #[test]
     fn every_row_limits_messages_commands_and_identifies_at_both_rates() {
         for (&trouble, rate) in
-            Trouble::value_variants().iter().flat_map(|it| [(it, 50), (it, 2_000)])
+            Trouble::value_variants().iter().flat_map(|trouble| [(trouble, 50), (trouble, 2_000)])
         {
             assert_eq!(verdict(trouble, rate, [0; 3]), "met");
             for loss in [[11_000, 0, 0], [0, 380, 0], [0, 0, 2]] {

@@ -225,7 +225,7 @@ impl Stage {
     async fn connect_bot(&self) -> Result<Bot, ClusterError> {
         let nodes = self.cluster.nodes.addresses.iter();
         let mut servers: Vec<_> =
-            nodes.map(|it| Server { gateway: it.gateway, probe: Some(it.http) }).collect();
+            nodes.map(|node| Server { gateway: node.gateway, probe: Some(node.http) }).collect();
         servers.rotate_left(self.roles.entry);
         let bot = Bot::start(servers, 1);
         let loaded = || [&bot, &self.direct].iter().all(|bot| bot.arrivals().guilds >= GUILDS);

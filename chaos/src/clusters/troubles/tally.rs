@@ -94,18 +94,23 @@ impl Tally {
         let is_answered = |event: &Sent, since: UnixMillis| {
             answers.of(event).is_some_and(|at| at.since(since) <= ANSWERED_WITHIN)
         };
-        let failed = commands().filter_map(|it| arrivals.of(it).filter(|at| !is_answered(it, *at)));
+        let failed = commands()
+            .filter_map(|command| arrivals.of(command).filter(|at| !is_answered(command, *at)));
         let delays: Spans = during.iter().filter_map(delay).collect();
         Self {
             commands: commands().count(),
-            reached: commands().filter_map(delay).filter(|it| *it <= REACHED_WITHIN).count(),
+            reached: commands().filter_map(delay).filter(|delay| *delay <= REACHED_WITHIN).count(),
             answered: commands().filter(|event| is_answered(event, event.at)).count(),
             answered_twice: answers.repeated,
             delays: [50, 99, 100].map(|percent| delays.percentile(percent)),
             lost_messages: lost().filter(|event| !event.is_command).count(),
             lost_commands: lost().filter(|event| event.is_command).count(),
             repeated: arrivals.repeated,
-            identifies: truth.identifies.iter().filter(|it| time(it.at_ms) >= began).count(),
+            identifies: truth
+                .identifies
+                .iter()
+                .filter(|identify| time(identify.at_ms) >= began)
+                .count(),
             silence: silence(during, arrivals, time(truth.at_ms)),
             answers_failed_for: failed.max().map(|at| at.since(began)).unwrap_or_default(),
         }

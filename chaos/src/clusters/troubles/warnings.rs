@@ -73,10 +73,14 @@ pub(super) async fn watch(
     let (began, mut seen, mut said) = (Instant::now(), BTreeSet::new(), NodeWarnings::default());
     while stop.run_until_cancelled(sleep(READ_EVERY)).await.is_some() {
         let Some(ready) = read_json::<Readiness>(address, "/ready").await else { continue };
-        let failed = ready.conditions.into_iter().filter(|it| !it.holds).map(|it| it.detail);
+        let failed = ready
+            .conditions
+            .into_iter()
+            .filter(|condition| !condition.holds)
+            .map(|condition| condition.detail);
         for text in failed.chain(ready.notes) {
             let (after, names) =
-                (began.elapsed(), cause.is_some_and(|it| it.is_named(name, &text)));
+                (began.elapsed(), cause.is_some_and(|cause| cause.is_named(name, &text)));
             said.named_after = said.named_after.or_else(|| names.then_some(after));
             // A text that differs only in its numbers is the same warning.
             let words = text

@@ -217,7 +217,7 @@ impl Rounds {
     /// Waits until a node has stored a snapshot, but only for a limited time.
     async fn snapshot(&mut self, nth: usize) {
         let file = self.cluster.nodes.data_dirs[nth].join("snapshot");
-        let stored_at = || file.metadata().and_then(|it| it.modified()).ok();
+        let stored_at = || file.metadata().and_then(|metadata| metadata.modified()).ok();
         let before = stored_at();
         let stored = async {
             while stored_at() == before {

@@ -85,8 +85,10 @@ where
 /// The verdict by the definition: tries each order of the answered operations and of any of the unknown ones, each with
 /// every revision.
 fn by_definition(key: &Plain, rest: &[&Operation], revisions: u64) -> bool {
-    let answered = |it: &&&Operation| matches!(it.end, OperationEnd::Returned { .. });
-    let Some(first_return) = rest.iter().filter(answered).map(|it| it.returned_ns()).min() else {
+    let answered = |operation: &&&Operation| matches!(operation.end, OperationEnd::Returned { .. });
+    let Some(first_return) =
+        rest.iter().filter(answered).map(|operation| operation.returned_ns()).min()
+    else {
         return true;
     };
     rest.iter().enumerate().any(|(nth, operation)| {
@@ -155,7 +157,7 @@ fn the_definition_agrees_where_outcomes_are_unknown() {
         compare(200 + most as u64, 2_000, most, true, |history| {
             let rest: Vec<_> = history.0.iter().collect();
             // All revisions in the answers, and one for each operation without one.
-            let told = rest.iter().map(|it| greatest(it)).max().unwrap_or(0);
+            let told = rest.iter().map(|operation| greatest(operation)).max().unwrap_or(0);
             by_definition(&Plain::default(), &rest, told + rest.len() as u64)
         });
     }

@@ -18,20 +18,20 @@ impl Plain {
         let (Ask::Put { expected, .. } | Ask::Delete { expected }) = ask else {
             return self.count_or_show(ask, revision);
         };
-        let current = self.present.as_ref().map(|it| it.2);
+        let current = self.present.as_ref().map(|entry| entry.2);
         let met = match expected {
             Expected::Anything => true,
             Expected::Absent => current.is_none(),
             Expected::Revision(wanted) => current == Some(*wanted),
             Expected::Value(wanted) => {
-                self.present.as_ref().is_some_and(|it| it.0 == Held::Text(wanted.clone()))
+                self.present.as_ref().is_some_and(|entry| entry.0 == Held::Text(wanted.clone()))
             }
         };
         if !met {
             return Answer::Mismatch { current };
         }
         if let Ask::Put { value, .. } = ask {
-            let created = self.present.as_ref().map_or(revision, |it| it.1);
+            let created = self.present.as_ref().map_or(revision, |entry| entry.1);
             self.present = Some((Held::Text(value.clone()), created, revision));
             self.last = revision;
             return Answer::Put { revision };
@@ -154,7 +154,7 @@ fn lie(random: &mut StdRng, operation: &mut Operation) {
             *revision = other(random, *revision);
             *number += random.random_range(0..2);
         }
-        Answer::Mismatch { current } => *current = current.map(|it| other(random, it)),
+        Answer::Mismatch { current } => *current = current.map(|revision| other(random, revision)),
         Answer::Row(None) | Answer::Deleted { revision: None } => {}
     }
 }

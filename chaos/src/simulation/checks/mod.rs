@@ -79,7 +79,8 @@ impl Condition {
 
 /// Counts a check, and fails the run unless it `holds`.
 pub(crate) fn check(condition: Condition, holds: bool, what_happened: impl FnOnce() -> String) {
-    let (name, _) = Condition::ALL.iter().find(|(_, it)| *it == condition).expect("all are listed");
+    let (name, _) =
+        Condition::ALL.iter().find(|(_, known)| *known == condition).expect("all are listed");
     record::count(name);
     if !holds {
         record::fail(format!("\"{name}\" is broken: {}", what_happened()));

@@ -17,7 +17,8 @@ impl Owners {
         let highest = self.0.entry(shard).or_default();
         check(Condition::OneOwner, epoch.is_some() && epoch >= *highest, || {
             let machine = running_machine().unwrap_or_default();
-            let [epoch, highest] = [epoch, *highest].map(|it| it.map_or(0, |it| it.index.0));
+            let [epoch, highest] =
+                [epoch, *highest].map(|known| known.map_or(0, |epoch| epoch.index.0));
             format!(
                 "shard {shard} is in epoch {highest}, and node{machine} {action} in epoch {epoch}"
             )

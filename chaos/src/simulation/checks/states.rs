@@ -95,8 +95,9 @@ impl States {
     fn check_switch(&self, world: &World, state: &State) {
         let (mut discord, events) = (world.discord.lock(), world.events.lock());
         let old = self.newest.shards().values().filter_map(session_of);
-        discord.owed_after =
-            old.map(|it| discord.sessions[it].began_after).fold(discord.owed_after, u64::max);
+        discord.owed_after = old
+            .map(|session| discord.sessions[session].began_after)
+            .fold(discord.owed_after, u64::max);
         for (id, shard) in state.shards() {
             let Some((session, skipped)) = session_of(shard).zip(state.skipped_by(*id)) else {
                 continue;
@@ -106,8 +107,10 @@ impl States {
                 .iter()
                 .zip(1..)
                 .filter(|(_, nth)| skipped.contains(Sequence(*nth)));
-            let owed = owed.filter_map(|(it, _)| it.event).filter(|it| discord.is_owed(*it));
-            let open: Vec<_> = owed.filter(|it| !events.is_handled(*it)).collect();
+            let owed = owed
+                .filter_map(|(dispatch, _)| dispatch.event)
+                .filter(|event| discord.is_owed(*event));
+            let open: Vec<_> = owed.filter(|event| !events.is_handled(*event)).collect();
             check(Condition::SwitchesCleanly, open.len() as u64 <= events::dropped(), || {
                 format!("the new shard {id} skips the events {open:?}")
             });
@@ -119,7 +122,8 @@ impl States {
         let (discord, before) =
             (world.discord.lock(), self.newest.shards().get(&id).filter(|_| is_same_set));
         let session = session_of(shard);
-        if let Some(former) = before.and_then(session_of).filter(|it| Some(*it) != session) {
+        if let Some(former) = before.and_then(session_of).filter(|former| Some(*former) != session)
+        {
             check(Condition::SessionsAreKept, discord.sessions[former].has_ended, || {
                 format!("shard {id} has given up session {former}")
             });
@@ -130,7 +134,7 @@ impl States {
         if is_new && matches!(world.plan.bot, BotKind::Rust { .. }) {
             let mut passed = discord.owed(session, shard.checkpoint().sequence.0 as usize);
             let events = world.events.lock();
-            let open = passed.find(|it| !events.is_handled(*it));
+            let open = passed.find(|event| !events.is_handled(*event));
             check(Condition::Checkpoints, open.is_none(), || {
                 format!(
                     "the checkpoint of shard {id} has passed event {}",

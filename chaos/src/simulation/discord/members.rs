@@ -61,7 +61,7 @@ impl Discord {
     /// How many changes of members a session has sent up to a sequence number.
     pub(crate) fn member_changes_until(&self, session: usize, sequence: usize) -> usize {
         let sent = self.sessions[session].dispatches.iter().take(sequence).next_back();
-        sent.map_or(0, |it| it.member_changes)
+        sent.map_or(0, |dispatch| dispatch.member_changes)
     }
 
     /// Lets a member join, leave or take a new nickname.
@@ -82,9 +82,10 @@ impl Discord {
     /// Answers a frame in two chunks, if it is a request for members.
     pub(super) fn answer_members(&mut self, id: u64, frame: &DiscordFrame) -> Option<()> {
         let DiscordFrame::Text(json) = frame else { return None };
-        let payload = serde_json::from_str::<Value>(json).ok().filter(|it| it["op"] == 8)?;
+        let payload =
+            serde_json::from_str::<Value>(json).ok().filter(|payload| payload["op"] == 8)?;
         let guild = GuildId(payload["d"]["guild_id"].as_str()?.parse().ok()?);
-        let session = self.sessions.iter().position(|it| it.connection == Some(id))?;
+        let session = self.sessions.iter().position(|session| session.connection == Some(id))?;
         *self.member_history.requests.entry(guild).or_default() += 1;
         let all = self.member_history.now(guild);
         let all: Vec<_> = all.into_iter().map(|(user, nick)| member(user, nick)).collect();

@@ -203,7 +203,7 @@ pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
         if let Some(connection) = discord.connections.get_mut(&id) {
             connection.named.last = login.seq.unwrap_or(connection.named.last);
             if let Some(([_, total], node)) =
-                login.shard.and_then(|it| Some((it, world.node(machine)?)))
+                login.shard.and_then(|shard| Some((shard, world.node(machine)?)))
             {
                 let state = Arc::clone(&node.probe.raft.states().borrow());
                 let is_live = state.shards().len() == total as usize;
@@ -309,7 +309,8 @@ impl Discord {
         });
         for (id, frame) in arrived {
             self.receive(id, &frame);
-            for session in self.sessions.iter_mut().filter(|it| it.connection == Some(id)) {
+            for session in self.sessions.iter_mut().filter(|session| session.connection == Some(id))
+            {
                 session.heard_at = now;
             }
         }
@@ -377,7 +378,11 @@ impl Discord {
 
     /// The events of a session up to a sequence number that the bot has to get.
     pub(crate) fn owed(&self, session: usize, until: usize) -> impl Iterator<Item = u64> {
-        let events = self.sessions[session].dispatches.iter().take(until).filter_map(|it| it.event);
+        let events = self.sessions[session]
+            .dispatches
+            .iter()
+            .take(until)
+            .filter_map(|dispatch| dispatch.event);
         events.filter(|event| self.is_owed(*event))
     }
 
@@ -386,7 +391,9 @@ impl Discord {
     }
 
     pub(crate) fn is_connected(&self, session: usize) -> bool {
-        self.sessions[session].connection.is_some_and(|it| self.connections.contains_key(&it))
+        self.sessions[session]
+            .connection
+            .is_some_and(|connection| self.connections.contains_key(&connection))
     }
 
     /// Ends a machine's connections without a close frame. What it has sent is lost.
@@ -396,8 +403,9 @@ impl Discord {
 
     /// Replaces the outages of all machines.
     pub(crate) fn set_outages(&mut self, outages: BTreeMap<usize, Outage>) {
-        self.connections.retain(|_, it| {
-            outages.contains_key(&it.machine) || !self.outages.contains_key(&it.machine)
+        self.connections.retain(|_, connection| {
+            outages.contains_key(&connection.machine)
+                || !self.outages.contains_key(&connection.machine)
         });
         self.outages = outages;
     }
@@ -451,9 +459,10 @@ impl Discord {
     }
 
     fn choose_session(&self, machine: usize) -> Option<usize> {
-        let is_there = |id| self.connections.get(&id).is_some_and(|it| it.machine == machine);
+        let is_there =
+            |id| self.connections.get(&id).is_some_and(|connection| connection.machine == machine);
         let all = 0..self.sessions.len();
-        all.filter(|it| self.sessions[*it].connection.is_some_and(is_there))
+        all.filter(|session| self.sessions[*session].connection.is_some_and(is_there))
             .choose(&mut rand::rng())
     }
 
@@ -489,7 +498,9 @@ impl Discord {
             (_, Some(login)) => self.resume(id, &login),
             (DiscordFrame::Close(code), _) => {
                 self.send(id, frame.clone());
-                for session in self.sessions.iter_mut().filter(|it| it.connection == Some(id)) {
+                for session in
+                    self.sessions.iter_mut().filter(|session| session.connection == Some(id))
+                {
                     session.connection = None;
                     session.has_ended |= *code == 1000;
                 }
@@ -514,7 +525,7 @@ impl Discord {
         let is_own = |guild: &GuildId| shard_of(*guild, total as usize) == shard;
         let own: Vec<_> = self.guilds.keys().copied().filter(is_own).collect();
         let dispatches = Vec::new();
-        let set = self.connections.get(&id).map(|it| it.set).unwrap_or_default();
+        let set = self.connections.get(&id).map(|connection| connection.set).unwrap_or_default();
         self.sessions.push(Session {
             shard,
             total,
@@ -527,7 +538,8 @@ impl Discord {
             heard_at: now(),
             has_ended: false,
         });
-        let listed = own.iter().map(|it| json!({ "id": it.0.to_string(), "unavailable": true }));
+        let listed =
+            own.iter().map(|guild| json!({ "id": guild.0.to_string(), "unavailable": true }));
         let ready = json!({
             "v": 10,
             "user": { "id": BOT_ID, "username": "bot", "discriminator": "0", "avatar": null },

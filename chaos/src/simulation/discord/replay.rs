@@ -15,13 +15,15 @@ impl Discord {
     /// Checks a heartbeat when it is sent. A survey's session is not in the state, and may name anything.
     pub(super) fn check_heartbeat(&mut self, world: &World, id: u64, number: usize) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let session = self.sessions.iter().position(|it| it.connection == Some(id));
+        let session = self.sessions.iter().position(|session| session.connection == Some(id));
         let Some((session, node)) = session.zip(world.node(connection.machine)) else { return };
         let state = node.probe.raft.states().borrow().clone();
-        if let Some((_, shard)) = state.all_shards().find(|(_, it)| session_of(it) == Some(session))
+        if let Some((_, shard)) =
+            state.all_shards().find(|(_, shard)| session_of(shard) == Some(session))
         {
             let checkpoint = shard.checkpoint().sequence.0 as usize;
-            let may_have_learned = self.has_asked || self.sessions.iter().any(|it| it.has_ended);
+            let may_have_learned =
+                self.has_asked || self.sessions.iter().any(|session| session.has_ended);
             connection.named.check(
                 number,
                 checkpoint,
@@ -32,10 +34,10 @@ impl Discord {
     }
 
     pub(super) fn take_heartbeat(&mut self, id: u64, number: usize) {
-        for session in self.sessions.iter_mut().filter(|it| it.connection == Some(id)) {
+        for session in self.sessions.iter_mut().filter(|session| session.connection == Some(id)) {
             session.buffer.freed = session.buffer.freed.max(number);
         }
-        self.connections.entry(id).and_modify(|it| it.awaits_heartbeat = false);
+        self.connections.entry(id).and_modify(|connection| connection.awaits_heartbeat = false);
         self.send(id, DiscordFrame::Text(r#"{"op":11}"#.to_owned()));
     }
 
@@ -61,7 +63,8 @@ impl Discord {
 
     /// Sends op 1, unless one waits for its answer.
     pub(crate) fn ask(&mut self, id: u64) -> bool {
-        let connection = self.connections.get_mut(&id).filter(|it| !it.awaits_heartbeat);
+        let connection =
+            self.connections.get_mut(&id).filter(|connection| !connection.awaits_heartbeat);
         let Some(connection) = connection else { return false };
         (connection.awaits_heartbeat, connection.named.is_asked) = (true, true);
         self.has_asked = true;
@@ -71,14 +74,15 @@ impl Discord {
 
     pub(super) fn resume(&mut self, id: u64, login: &Login) {
         let after = login.seq.unwrap_or_default();
-        let living = login.session().filter(|it| !self.sessions[*it].has_ended);
-        if let Some((session, reason)) = living.and_then(|it| Some((it, self.refusal(it, after)?)))
+        let living = login.session().filter(|session| !self.sessions[*session].has_ended);
+        if let Some((session, reason)) =
+            living.and_then(|session| Some((session, self.refusal(session, after)?)))
         {
             note(reason, session);
             self.lost_sessions += 1;
             self.sessions[session].has_ended = true;
         }
-        let Some(session) = living.filter(|it| !self.sessions[*it].has_ended) else {
+        let Some(session) = living.filter(|session| !self.sessions[*session].has_ended) else {
             return self.send(id, DiscordFrame::Text(r#"{"op":9,"d":false}"#.to_owned()));
         };
         record::trace(&format!("Discord: session {session} is resumed after {after}"));
@@ -86,9 +90,12 @@ impl Discord {
         let from = self.leave_out(session, after);
         let Session { dispatches, buffer, connection, .. } = &mut self.sessions[session];
         (buffer.freed, *connection) = (from, Some(id));
-        let replay: Vec<_> = dispatches[from..].iter().map(|it| it.json.clone()).collect();
-        let replay_after = from + replay.iter().take_while(|it| it.is_none()).count();
-        self.connections.entry(id).and_modify(|it| it.named.replay_after = replay_after);
+        let replay: Vec<_> =
+            dispatches[from..].iter().map(|dispatch| dispatch.json.clone()).collect();
+        let replay_after = from + replay.iter().take_while(|json| json.is_none()).count();
+        self.connections
+            .entry(id)
+            .and_modify(|connection| connection.named.replay_after = replay_after);
         replay.into_iter().flatten().for_each(|json| self.send(id, DiscordFrame::Text(json)));
         self.dispatch(session, "RESUMED", "{}", None);
     }
@@ -97,7 +104,7 @@ impl Discord {
     fn refusal(&self, session: usize, after: usize) -> Option<&'static str> {
         let Session { connection, buffer, dispatches, .. } = &self.sessions[session];
         let socket = connection.and_then(|id| self.connections.get(&id));
-        let is_open = socket.is_some_and(|it| !it.shard.is_closed());
+        let is_open = socket.is_some_and(|socket| !socket.shard.is_closed());
         let is_outrun = after < buffer.begins_after(dispatches.len());
         match self.may_lose_a_session() {
             true if self.refuses_second_socket && is_open => Some(REFUSED_RESUMES),
@@ -112,12 +119,14 @@ impl Discord {
         let from = after.max(buffer.begins_after(dispatches.len()));
         if from > after {
             note(SHORTENED_REPLAYS, session);
-            self.omitted.extend(dispatches[after..from].iter().filter_map(|it| it.event));
+            self.omitted
+                .extend(dispatches[after..from].iter().filter_map(|dispatch| dispatch.event));
         }
         if from > after + UNNOTICED_HOLE_MAX {
             *omitted_max = (from - after).max(*omitted_max);
         } else if from > after {
-            let [first, last] = [after, from].map(|it| self.member_changes_until(session, it));
+            let [first, last] =
+                [after, from].map(|sequence| self.member_changes_until(session, sequence));
             self.member_history.leave_out(first..last);
         }
         from

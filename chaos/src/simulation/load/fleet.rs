@@ -21,6 +21,6 @@ pub(crate) fn deploy(world: &'static World, shard: [u64; 2], start: Duration) {
             sleep(millis(100, 100)).await;
         }
         sleep(millis(3_000, 6_000)).await;
-        earlier.iter().filter(|it| it.shard == shard).for_each(|it| it.kill());
+        earlier.iter().filter(|process| process.shard == shard).for_each(|process| process.kill());
     });
 }

@@ -24,8 +24,8 @@ impl JobLedger {
     pub(crate) fn problem(&self, state: &State) -> Option<String> {
         self.0.iter().enumerate().find_map(|(number, id)| {
             let entry = state.kv().get(&KeyPath::new(QUEUE, number.to_string()));
-            let ends =
-                entry.map_or(0, |it| if let Value::Counter(ends) = it.value { ends } else { 0 });
+            let ends = entry
+                .map_or(0, |entry| if let Value::Counter(ends) = entry.value { ends } else { 0 });
             let status = id.and_then(|id| state.jobs().get(id)).map(|job| &job.status);
             let is_right = match status {
                 Some(JobStatus::Failed { .. }) => ends == 0,

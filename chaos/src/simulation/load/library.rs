@@ -73,7 +73,7 @@ impl Library {
             }
         };
         let own = async {
-            if let Some(client) = habits.second_client.filter(|it| !it.leads_by.is_zero()) {
+            if let Some(client) = habits.second_client.filter(|client| !client.leads_by.is_zero()) {
                 sleep(client.leads_by).await;
             }
             Self::connect(process, habits).await;
@@ -156,9 +156,9 @@ impl Library {
     /// The time until its ready listener ends.
     fn prepared_in(&self) -> Duration {
         let ready_at = self.process.got.lock().ready_at.unwrap_or(Duration::MAX);
-        self.habits
-            .prepares
-            .map_or(Duration::ZERO, |it| ready_at.saturating_add(it).saturating_sub(now()))
+        self.habits.prepares.map_or(Duration::ZERO, |duration| {
+            ready_at.saturating_add(duration).saturating_sub(now())
+        })
     }
 
     async fn log_in(&mut self, socket: &mut Socket) -> Option<()> {

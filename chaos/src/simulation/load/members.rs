@@ -36,12 +36,15 @@ async fn check_shard(
 ) -> Option<()> {
     let state = Arc::clone(&node.probe.raft.states().borrow());
     let (shard, epoch) = (state.shard(id)?, node.registry.epoch(id)?);
-    shard.assignment().filter(|it| it.epoch == epoch && it.node == node.probe.raft.id())?;
+    shard.assignment().filter(|assignment| {
+        assignment.epoch == epoch && assignment.node == node.probe.raft.id()
+    })?;
     let (reader, commands) = (node.registry.guilds(id)?, node.registry.commands(id)?);
     let (session, checkpoint) = (session_of(shard)?, shard.checkpoint().sequence.0 as usize);
     let (guilds, since) = {
         let discord = world.discord.lock();
-        let own = discord.guilds.keys().copied().filter(|it| discord.sessions[session].has(*it));
+        let own =
+            discord.guilds.keys().copied().filter(|guild| discord.sessions[session].has(*guild));
         let since = discord.member_changes_until(session, checkpoint);
         (own.take(LISTS_PER_SHARD).collect::<Vec<_>>(), since)
     };
@@ -58,7 +61,7 @@ async fn check_shard(
         is_new.then(|| record::count(MOVED_LISTS));
         let (list, discord) = (read(&list), world.discord.lock());
         let history = &discord.member_history;
-        let is_right = list.as_ref().is_some_and(|it| history.has_had(guild, since, it));
+        let is_right = list.as_ref().is_some_and(|list| history.has_had(guild, since, list));
         check(Condition::ListsAreRight, is_right, || {
             format!("guild {guild} has the members {:?}, not {list:?}", history.now(guild))
         });

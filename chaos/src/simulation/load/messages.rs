@@ -29,7 +29,8 @@ pub(crate) struct MessageLedger {
 impl MessageLedger {
     /// Describes a broadcast that has not reached a shard.
     pub(crate) fn problem(&self) -> Option<String> {
-        let (message, receiver) = self.awaited.iter().find(|it| !self.ran.contains(it))?;
+        let (message, receiver) =
+            self.awaited.iter().find(|delivery| !self.ran.contains(delivery))?;
         Some(format!("message {message} has not reached {receiver}"))
     }
 

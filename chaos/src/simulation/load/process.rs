@@ -100,7 +100,7 @@ impl Process {
         let mut all = world.processes.lock();
         let (got, cut, quit, crash, blocked_until, is_paused, exit) = Default::default();
         let (id, entry, habits) =
-            (all.len(), Shared::new(host.map(|it| it.0)), Shared::new(habits));
+            (all.len(), Shared::new(host.map(|host| host.0)), Shared::new(habits));
         let process = Self {
             world,
             id,
@@ -150,7 +150,7 @@ impl Process {
 
     /// How often it has got a payload with this name.
     pub(crate) fn count(&self, name: &str) -> usize {
-        self.got.lock().names.iter().filter(|it| *it == name).count()
+        self.got.lock().names.iter().filter(|other| *other == name).count()
     }
 
     /// Blocks its event loop from now on, in place of an earlier block.
@@ -196,7 +196,7 @@ impl Process {
     }
 
     async fn ended(&self) -> ExitStatus {
-        let exit = self.exit.subscribe().wait_for(Option::is_some).await.map(|it| *it);
+        let exit = self.exit.subscribe().wait_for(Option::is_some).await.map(|status| *status);
         exit.ok().flatten().expect("the sender is never dropped")
     }
 
@@ -247,7 +247,8 @@ impl Launcher for MachineLauncher {
     }
 
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
-        let shard = start.shard.map_or([0, 1], |it| [it.index, it.total.get()].map(u64::from));
+        let shard =
+            start.shard.map_or([0, 1], |shard| [shard.index, shard.total.get()].map(u64::from));
         let process = Process::start(self.0, shard, Some((self.1, start.id.0)), Habits::default());
         record::tell(&format!("  node{} starts process {}", self.1, process.id));
         Ok(Box::new(process))

@@ -18,8 +18,8 @@ impl Run {
     pub(super) fn owner_of(&self, guild: GuildId) -> usize {
         let shards = self.states.newest.shards();
         let shard = &shards[&shard_of(guild, shards.len())];
-        let owns = |it: &usize| {
-            self.world.node(*it).is_some_and(|it| shard.is_owned_by(it.probe.raft.id()))
+        let owns = |machine: &usize| {
+            self.world.node(*machine).is_some_and(|node| shard.is_owned_by(node.probe.raft.id()))
         };
         (0..self.world.plan.nodes).find(owns).expect("the shard runs")
     }
@@ -46,7 +46,8 @@ impl Run {
     ) {
         let got = &self.connect(machine, shard).got;
         self.counts_each_loss();
-        let got: Vec<_> = got.lock().events.iter().copied().filter(|it| *it >= events[0]).collect();
+        let got: Vec<_> =
+            got.lock().events.iter().copied().filter(|event| *event >= events[0]).collect();
         assert!(
             (least..events.len()).contains(&got.len()) && events.ends_with(&got),
             "{}",
@@ -94,7 +95,7 @@ fn stay_away(stage: &mut Stage, go: fn(&Process)) {
 
     run.counts_each_loss();
     let (discord, ledger) = (run.world.discord.lock(), run.world.events.lock());
-    for event in others.iter().flat_map(|it| it.got.lock().events.clone()) {
+    for event in others.iter().flat_map(|process| process.got.lock().events.clone()) {
         let late = discord.happened_at[event as usize - 1] + seconds(15);
         assert!(ledger.delivered_at(event) <= Some(late), "event {event} is late");
     }
@@ -136,7 +137,10 @@ scenarios!(
         run.allow_repeats();
         all[0].block(Duration::ZERO);
         run.has_right_guilds();
-        assert_eq!((all.map(|it| it.count("op 9")), run.identifies_spent()), ([1, 0, 0, 0, 0], 0));
+        assert_eq!(
+            (all.map(|process| process.count("op 9")), run.identifies_spent()),
+            ([1, 0, 0, 0, 0], 0)
+        );
     }
 
     fn a_long_backlog_keeps_its_session_through_a_drain_and_counts_the_loss(stage: &mut Stage) {
@@ -157,7 +161,7 @@ scenarios!(
         process.block(seconds(1));
 
         run.loses_nothing(10);
-        let at = process.got.lock().names.iter().position(|it| it == "INTERACTION_CREATE");
+        let at = process.got.lock().names.iter().position(|name| name == "INTERACTION_CREATE");
         assert!(at.is_some_and(|at| at < 2_000), "{at:?}");
         process.kill();
         run.world.discord.lock().interact(FLOODED);

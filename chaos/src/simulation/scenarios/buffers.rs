@@ -27,8 +27,9 @@ impl Run {
     /// Sends op 1 on each connection.
     fn ask_for_heartbeats(&self) {
         let mut discord = self.world.discord.lock();
-        let connections: Vec<_> = discord.sessions.iter().filter_map(|it| it.connection).collect();
-        assert!(connections.into_iter().all(|it| discord.ask(it)));
+        let connections: Vec<_> =
+            discord.sessions.iter().filter_map(|session| session.connection).collect();
+        assert!(connections.into_iter().all(|connection| discord.ask(connection)));
     }
 
     /// Writes messages in one guild at this interval, and causes no other events.
@@ -151,7 +152,8 @@ scenarios!(
         let process = run.connect(0, [0, 1]);
         run.chat(100, 1);
         run.loses_nothing(5);
-        let session = run.world.discord.lock().sessions.iter().position(|it| it.has(WRITTEN));
+        let session =
+            run.world.discord.lock().sessions.iter().position(|session| session.has(WRITTEN));
         run.world.discord.lock().end(session.expect("it has one"));
         run.within(30, "a new session begins", |run| run.identifies_spent() == 1);
         run.is_whole();
@@ -237,7 +239,7 @@ scenarios!(
         let member = format!(r#"{{"user":{{"id":"9","username":"{}"}}}}"#, "x".repeat(470));
         let mut discord = run.world.discord.lock();
         discord.members = vec![member; 75_000].join(",");
-        let session = discord.sessions.iter().position(|it| it.has(WRITTEN));
+        let session = discord.sessions.iter().position(|session| session.has(WRITTEN));
         let before = process.count("GUILD_CREATE");
 
         discord.end(session.expect("it has one"));

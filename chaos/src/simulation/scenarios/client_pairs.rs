@@ -99,7 +99,7 @@ impl Pair {
         }
         let (run, first, _) =
             stage.hosts(1, "--intents GUILDS,GUILD_MESSAGES,GUILD_MESSAGE_REACTIONS");
-        run.edit(0..1, |it| it.second_client = second_client);
+        run.edit(0..1, |habits| habits.second_client = second_client);
         let bot = match self.occasion {
             Occasion::FirstStart => first,
             Occasion::Crash => {
@@ -129,12 +129,12 @@ impl Pair {
             assert_eq!(run.deployed(15), Ok(()));
         }
         run.loses_nothing(1);
-        assert_eq!(["READY", "GUILD_DELETE", "closed"].map(|it| bot.count(it)), [1, 0, 0]);
+        assert_eq!(["READY", "GUILD_DELETE", "closed"].map(|name| bot.count(name)), [1, 0, 0]);
         let lacks_events = {
             // A deploy's old process gets the changes that it has missed, if it returns meanwhile.
             let mut handled = bot.got.lock().events.clone();
             handled.extend(&first.got.lock().events);
-            bot.second_got.lock().events.iter().any(|it| !handled.contains(it))
+            bot.second_got.lock().events.iter().any(|event| !handled.contains(event))
         };
         let has_warned = logged("so it does not get that one's events") > 0;
         assert!(!lacks_events || self.is_unclear() && has_warned);
@@ -179,7 +179,7 @@ scenarios!(
             Pair { is_first: false, intents: MORE, place, stays: LATER, crashes: true, occasion };
         stage.habits.second_client = Some(job.client());
         let (run, ..) = stage.hosts(1, "--intents GUILDS,GUILD_MESSAGES,GUILD_MESSAGE_REACTIONS");
-        run.edit(0..1, |it| it.second_client = None);
+        run.edit(0..1, |habits| habits.second_client = None);
         run.logs(10, "has broken");
         run.pass(seconds(2));
 

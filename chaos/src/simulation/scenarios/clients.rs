@@ -9,7 +9,7 @@ pub(super) const REACTIONS: u64 = 1 << 10;
 
 impl Process {
     fn second_count(&self, name: &str) -> usize {
-        self.second_got.lock().names.iter().filter(|it| *it == name).count()
+        self.second_got.lock().names.iter().filter(|other| *other == name).count()
     }
 }
 
@@ -21,13 +21,15 @@ impl Run {
         self.within(limit, "the second client has its guilds", |_| {
             process.second_count("GUILD_CREATE") >= count
         });
-        self.guilds().into_iter().for_each(|it| _ = self.world.discord.lock().cause(it, true));
+        self.guilds()
+            .into_iter()
+            .for_each(|guild| _ = self.world.discord.lock().cause(guild, true));
         self.loses_nothing(limit);
         self.within(limit, "both clients have Discord's guilds", |run| {
             let (discord, ledger) = (run.world.discord.lock(), run.world.events.lock());
             [Reader::Process(process.id), Reader::SecondClient(process.id)]
                 .iter()
-                .all(|it| ledger.caches.get(it) == Some(&discord.guilds))
+                .all(|reader| ledger.caches.get(reader) == Some(&discord.guilds))
         });
         assert_eq!([process.count("READY"), process.second_count("READY")], [1, 1]);
     }
@@ -49,7 +51,7 @@ scenarios!(
         assert_eq!(run.deployed(15), Ok(()));
         let bot = run.only_process(2);
         run.both_follow(3, bot);
-        run.edit(0..3, |it| it.crashes_after = Some(seconds(2)));
+        run.edit(0..3, |habits| habits.crashes_after = Some(seconds(2)));
         run.deploy();
         assert!(run.deployed(15).is_err());
 
@@ -88,23 +90,23 @@ scenarios!(
 
         run.loses_nothing(2);
         run.within(2, "the guilds are right", |run| run.guild_problem().is_none());
-        assert_eq!(["READY", "op 9", "closed"].map(|it| bot.count(it)), [1, 0, 0]);
+        assert_eq!(["READY", "op 9", "closed"].map(|name| bot.count(name)), [1, 0, 0]);
     }
 
     fn after_a_failed_deploy_the_old_process_gets_the_changes_but_no_second_ready(
         stage: &mut Stage,
     ) {
         let (run, old, _) = stage.hosts(3, "");
-        run.edit(0..3, |it| it.crashes_after = Some(seconds(4)));
+        run.edit(0..3, |habits| habits.crashes_after = Some(seconds(4)));
         let new = run.deploy();
         run.serves(5, new);
-        run.guilds().into_iter().for_each(|it| _ = run.world.discord.lock().cause(it, true));
+        run.guilds().into_iter().for_each(|guild| _ = run.world.discord.lock().cause(guild, true));
 
         assert!(run.deployed(15).is_err());
 
         run.loses_nothing(2);
         run.within(2, "the guilds are right", |run| run.guild_problem().is_none());
-        assert_eq!(["READY", "op 9", "closed"].map(|it| old.count(it)), [1, 0, 0]);
+        assert_eq!(["READY", "op 9", "closed"].map(|name| old.count(name)), [1, 0, 0]);
     }
 
     fn without_a_backlog_a_new_process_gets_only_the_events_after_its_login(stage: &mut Stage) {
@@ -117,7 +119,7 @@ scenarios!(
         run.within(1, "it ends", |_| !bot.is_alive());
         run.write(run.guilds()[0]);
         run.within(10, "the next process has its guilds", |run| {
-            run.world.living().first().is_some_and(|it| it.got.lock().ready_at.is_some())
+            run.world.living().first().is_some_and(|process| process.got.lock().ready_at.is_some())
         });
 
         let later = run.write(run.guilds()[0]);

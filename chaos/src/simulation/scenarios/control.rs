@@ -10,7 +10,7 @@ impl Run {
         self.cluster.machines[0].change(ChangeRequest::Stop);
         self.within(20, "every copy has ended", |run| {
             let state = &run.states.newest;
-            state.copies().placed.keys().all(|it| state.bot_stop().ended.contains(it))
+            state.copies().placed.keys().all(|copy| state.bot_stop().ended.contains(copy))
         });
         assert!(self.world.living().is_empty());
     }
@@ -22,7 +22,8 @@ impl Run {
         trouble(self);
         self.pass(seconds(5));
         assert_eq!(self.world.processes.lock().len(), started);
-        let running = (0..3).find(|it| self.world.node(*it).is_some()).expect("a node runs");
+        let running =
+            (0..3).find(|machine| self.world.node(*machine).is_some()).expect("a node runs");
         self.cluster.machines[running].change(ChangeRequest::Start { timeout_ms: None });
         self.only_process(30)
     }
@@ -110,7 +111,7 @@ scenarios!(
         stage.habits.leaks = 1;
         let (run, bot, _) = stage.hosts(1, "--bot-memory 40MiB");
 
-        run.edit([0], |it| it.is_broken = true);
+        run.edit([0], |habits| habits.is_broken = true);
         run.pass(seconds(120));
 
         assert_eq!((logged("so it is renewed"), run.only_process(2).id), (1, bot.id));

@@ -8,7 +8,7 @@ impl Run {
     #[track_caller]
     fn moves_from(&mut self, from: usize, limit: u64) -> usize {
         self.within(limit, "the bot moves", |run| {
-            run.serving().iter().any(|it| it.machine() != Some(from))
+            run.serving().iter().any(|process| process.machine() != Some(from))
         });
         self.loses_nothing(15);
         self.only_process(15).machine().expect("a node has started it")
@@ -49,7 +49,7 @@ scenarios!(
 
     fn a_bot_that_keeps_crashing_once_it_is_ready_moves(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([at], |it| it.crashes_after = Some(seconds(2)));
+        run.edit([at], |habits| habits.crashes_after = Some(seconds(2)));
 
         bot.crash();
 
@@ -71,7 +71,7 @@ scenarios!(
         }
 
         let processes = run.world.processes.lock().clone();
-        let crashed = processes.iter().filter(|it| it.got.lock().events.contains(&fatal));
+        let crashed = processes.iter().filter(|process| process.got.lock().events.contains(&fatal));
         assert_eq!((crashed.count(), dropped()), (3, 1));
         run.set_events_per_second(5.0);
         assert_eq!(run.only_process(15).machine(), Some(at));
@@ -86,7 +86,7 @@ scenarios!(
 
         run.suffer([]);
 
-        assert_eq!([bot, run.only_process(15)].map(|it| it.count("READY")), [1, 1]);
+        assert_eq!([bot, run.only_process(15)].map(|process| process.count("READY")), [1, 1]);
     }
 
     fn a_new_leader_soon_declares_a_loss_although_a_node_has_just_returned(stage: &mut Stage) {
@@ -95,7 +95,7 @@ scenarios!(
             let leader = (at + round % 2) % 3;
             run.ask_to_lead(leader);
             run.within(5, "it leads", |run| {
-                run.states.newest.lead().is_some_and(|it| it.node == run.id(leader))
+                run.states.newest.lead().is_some_and(|lead| lead.node == run.id(leader))
             });
             run.pass(Duration::from_millis(rand::random_range(50..300)));
             run.allow_repeats();
@@ -104,7 +104,7 @@ scenarios!(
 
             run.logs(3, NODE_IS_LOST);
             run.within(10, "the bot moves", |run| {
-                run.serving().iter().any(|it| it.machine() != Some(at))
+                run.serving().iter().any(|process| process.machine() != Some(at))
             });
             run.is_whole();
             at = run.only_process(15).machine().expect("a node has started it");
@@ -115,8 +115,8 @@ scenarios!(
         stage.habits.has_manager = true;
         let (run, bot, at) = stage.hosts(3, "");
         run.let_lead((at + 1) % 3);
-        run.edit(0..3, |it| it.start = seconds(8));
-        run.edit([at], |it| it.is_stuck = true);
+        run.edit(0..3, |habits| habits.start = seconds(8));
+        run.edit([at], |habits| habits.is_stuck = true);
         run.allow_repeats();
         run.suffer(run.faults.isolate(at));
         bot.crash();
@@ -175,7 +175,7 @@ scenarios!(
         let (run, bot, _) = stage.hosts(1, "");
         bot.crash();
         run.only_process(5);
-        run.edit([0], |it| it.is_stuck = true);
+        run.edit([0], |habits| habits.is_stuck = true);
 
         bot.crash();
 
@@ -185,7 +185,7 @@ scenarios!(
     fn on_a_single_node_a_process_without_its_connection_counts_as_hung(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, _) = stage.hosts(1, "");
-        run.edit([0], |it| it.start = seconds(70));
+        run.edit([0], |habits| habits.start = seconds(70));
 
         bot.crash();
 
@@ -196,7 +196,7 @@ scenarios!(
     fn a_bot_that_never_moves_is_restarted_if_its_connection_stays_away(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, at) = stage.hosts(3, "--bot-moves never --hang-timeout 60s");
-        run.edit([at], |it| it.is_stuck = true);
+        run.edit([at], |habits| habits.is_stuck = true);
 
         bot.crash();
 
@@ -209,8 +209,8 @@ scenarios!(
     fn a_bot_without_its_connection_is_restarted_if_no_other_machine_can_run_it(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([(at + 1) % 3, (at + 2) % 3], |it| it.is_broken = true);
-        run.edit([at], |it| it.is_stuck = true);
+        run.edit([(at + 1) % 3, (at + 2) % 3], |habits| habits.is_broken = true);
+        run.edit([at], |habits| habits.is_stuck = true);
 
         bot.crash();
 
@@ -221,13 +221,13 @@ scenarios!(
 
     fn a_successor_that_hangs_before_it_logs_in_is_replaced(stage: &mut Stage) {
         let (run, _, at) = stage.hosts(3, "");
-        run.edit(0..3, |it| it.is_stuck = true);
+        run.edit(0..3, |habits| habits.is_stuck = true);
 
         run.kill(at);
 
         run.within(5, "a successor starts", |run| run.world.living().len() == 1);
         run.pass(seconds(40));
-        run.edit(0..3, |it| it.is_stuck = false);
+        run.edit(0..3, |habits| habits.is_stuck = false);
         assert_eq!(run.only_process(15).id, 2);
         run.loses_nothing(10);
     }
@@ -235,7 +235,7 @@ scenarios!(
     fn a_manager_whose_child_keeps_crashing_is_replaced(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([at], |it| it.is_broken = true);
+        run.edit([at], |habits| habits.is_broken = true);
 
         bot.crash();
 
@@ -244,13 +244,14 @@ scenarios!(
 
     fn a_bot_that_starts_on_one_machine_only_returns_there_when_it_is_mended(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit(0..3, |it| it.is_broken = true);
+        run.edit(0..3, |habits| habits.is_broken = true);
         bot.crash();
-        let has_tried =
-            |run: &Run, nth| run.world.processes.lock().iter().any(|it| it.machine() == Some(nth));
+        let has_tried = |run: &Run, nth| {
+            run.world.processes.lock().iter().any(|process| process.machine() == Some(nth))
+        };
         run.within(30, "all machines try", |run| (0..3).all(|nth| has_tried(run, nth)));
 
-        run.edit([at], |it| it.is_broken = false);
+        run.edit([at], |habits| habits.is_broken = false);
 
         assert_eq!(run.only_process(45).machine(), Some(at));
         run.loses_nothing(10);
@@ -258,7 +259,7 @@ scenarios!(
 
     fn a_bot_that_has_become_slow_to_start_is_not_stopped(stage: &mut Stage) {
         let (run, bot, _) = stage.hosts(3, "");
-        run.edit(0..3, |it| it.start = seconds(70));
+        run.edit(0..3, |habits| habits.start = seconds(70));
 
         bot.crash();
 
@@ -288,7 +289,7 @@ scenarios!(
     fn a_node_ends_its_bot_before_it_leaves_if_the_successor_is_late(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
         run.set_events_per_second(20.0);
-        run.edit(0..3, |it| it.start = seconds(55));
+        run.edit(0..3, |habits| habits.start = seconds(55));
         run.world.votes.lock().forget_quorum();
         run.cluster.machines[at].is_leaving = true;
 

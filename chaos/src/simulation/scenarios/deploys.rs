@@ -8,7 +8,7 @@ const STOP_FIRST: &str = "--deploy stop-first --bot-moves never --repeats off";
 impl Run {
     /// Checks that the deploy fails within `limit`, and that the old process goes on.
     pub(super) fn deploy_blocking_code(&mut self, old: &Process, after: Duration, limit: u64) {
-        self.edit(old.machine(), |it| it.hangs_after = Some(after));
+        self.edit(old.machine(), |habits| habits.hangs_after = Some(after));
         self.deploy();
         assert!(self.deployed(limit).is_err(), "code that hangs is deployed");
         assert_eq!(self.only_process(10).id, old.id);
@@ -16,7 +16,7 @@ impl Run {
 
     /// Checks that a new session of the old process does not count for the new one. Returns that one.
     pub(super) fn deploy_stuck_code(&mut self, old: &Process) -> &'static Process {
-        self.edit(old.machine(), |it| it.is_stuck = true);
+        self.edit(old.machine(), |habits| habits.is_stuck = true);
         let new = self.deploy();
         old.identify_again();
         self.pass(seconds(15));
@@ -34,7 +34,7 @@ impl Run {
 }
 
 fn replace_a_deploy(run: &mut Run) {
-    run.edit(0..3, |it| it.is_stuck = true);
+    run.edit(0..3, |habits| habits.is_stuck = true);
     run.deploy();
     run.pass(seconds(1));
 
@@ -102,7 +102,7 @@ scenarios!(
     fn a_shard_that_moves_during_a_failed_trial_sends_its_guilds_anew(stage: &mut Stage) {
         let (run, old) = fail_after_changes(stage, "", |run| {
             let host = run.world.living()[0].machine();
-            let other = (0..3).find(|it| Some(*it) != host && run.has_shards(*it));
+            let other = (0..3).find(|machine| Some(*machine) != host && run.has_shards(*machine));
             run.suffer(other.map(Drained));
         });
 
@@ -117,8 +117,8 @@ scenarios!(
         run.set_events_per_second(0.0);
         run.loses_nothing(2);
         run.suffer([Effect::Links { round_trip: Duration::from_millis(600), loss_percent: 0 }]);
-        run.edit([at], |it| it.guild = Duration::from_millis(600));
-        run.edit([at], |it| it.prepares = Some(seconds(10)));
+        run.edit([at], |habits| habits.guild = Duration::from_millis(600));
+        run.edit([at], |habits| habits.prepares = Some(seconds(10)));
         let new = run.deploy();
 
         for guild in run.guilds() {
@@ -146,7 +146,7 @@ scenarios!(
         stage.habits.prepares = Some(seconds(2));
         let (run, old, _) = stage.hosts(1, "--hang-timeout 12s");
         run.set_events_per_second(0.0);
-        run.edit(old.machine(), |it| it.hangs_after = Some(Duration::ZERO));
+        run.edit(old.machine(), |habits| habits.hangs_after = Some(Duration::ZERO));
         let new = run.deploy();
         run.within(20, "the new process is ended", |_| !new.is_alive());
 
@@ -165,7 +165,7 @@ scenarios!(
 
         run.deploy_stuck_code(old);
 
-        assert!(run.deployed(900).is_err_and(|it| it.contains("did not get ready")));
+        assert!(run.deployed(900).is_err_and(|error| error.contains("did not get ready")));
         assert_eq!(run.only_process(5).id, old.id);
         run.loses_nothing(1);
     }
@@ -186,12 +186,12 @@ scenarios!(
         stage.habits.holds_file = true;
         let (run, old, at) = stage.hosts(1, STOP_FIRST);
         old.save_file();
-        run.edit([at], |it| it.is_broken = true);
+        run.edit([at], |habits| habits.is_broken = true);
 
         run.deploy();
 
         assert!(run.deployed(5).is_err() && !old.is_alive());
-        run.edit([at], |it| it.is_broken = false);
+        run.edit([at], |habits| habits.is_broken = false);
         run.loses_nothing(30);
     }
 
@@ -336,15 +336,16 @@ scenarios!(
             BotKind::Supervised(CopyPlacement::Cluster(ShardTotal::new(2).ok())),
             "",
         );
-        let places =
-            |run: &Run| run.serving().iter().filter_map(|it| it.machine()).collect::<Vec<_>>();
+        let places = |run: &Run| {
+            run.serving().iter().filter_map(|process| process.machine()).collect::<Vec<_>>()
+        };
         run.within(
             20,
             "the copies are spread",
             |run| matches!(places(run)[..], [one, other] if one != other),
         );
         let (first, second) = (places(run)[0], places(run)[1]);
-        run.edit([first], |it| it.is_broken = true);
+        run.edit([first], |habits| habits.is_broken = true);
 
         run.deploy();
         assert!(run.deployed(5).is_err());

@@ -72,12 +72,13 @@ fn crash_without_a_line(stage: &mut Stage, nodes: usize) {
 
 /// The two of five machines that alone have some shard's guilds: its owner and its standby.
 fn only_holders(run: &mut Run, folder: &Path) -> Vec<usize> {
-    let folders: Vec<_> = run.cluster.machines.iter().map(|it| folder.join(it.name())).collect();
+    let folders: Vec<_> =
+        run.cluster.machines.iter().map(|machine| folder.join(machine.name())).collect();
     let holders = |shard| {
-        let has_copy = |it: &usize| folders[*it].join(format!("guilds/{shard}")).exists();
+        let has_copy = |machine: &usize| folders[*machine].join(format!("guilds/{shard}")).exists();
         (0..5).filter(has_copy).collect::<Vec<_>>()
     };
-    let pair = || (0..3).map(holders).find(|it| it.len() == 2);
+    let pair = || (0..3).map(holders).find(|machines| machines.len() == 2);
     run.within(30, "only two machines have a shard's guilds", |_| pair().is_some());
     pair().expect("no time has passed")
 }
@@ -185,8 +186,9 @@ scenarios!(
         let new = run.deploy();
         run.within(5, "it has its guilds", |_| new.got.lock().ready_at.is_some());
         run.pass(seconds(3));
-        [old, new].iter().for_each(|it| it.kill());
-        let is_loaded = |it: &&Process| it.id > new.id && it.got.lock().ready_at.is_some();
+        [old, new].iter().for_each(|process| process.kill());
+        let is_loaded =
+            |process: &&Process| process.id > new.id && process.got.lock().ready_at.is_some();
         run.within(10, "the next has its guilds", |run| run.world.living().iter().any(is_loaded));
 
         run.kill((at + 1) % 3);
@@ -224,7 +226,9 @@ scenarios!(
         run.pass(seconds(20));
         run.is_whole();
 
-        run.within(30, "the later events come", |run| run.unhandled().iter().all(|it| *it <= last));
+        run.within(30, "the later events come", |run| {
+            run.unhandled().iter().all(|event| *event <= last)
+        });
         run.has_right_guilds();
     }
 
@@ -275,7 +279,7 @@ scenarios!(
         let holders = only_holders(run, &folder);
         run.allow_repeats();
 
-        holders.into_iter().for_each(|it| run.kill(it));
+        holders.into_iter().for_each(|machine| run.kill(machine));
         bot.kill();
 
         run.only_process(20);
@@ -317,7 +321,7 @@ scenarios!(
         }
 
         run.within(30, "both have left", |run| {
-            !run.cluster.machines.iter().any(|it| it.is_leaving)
+            !run.cluster.machines.iter().any(|machine| machine.is_leaving)
         });
         run.pass(seconds(30));
         assert_eq!(run.identifies_spent(), 0);
@@ -334,7 +338,8 @@ scenarios!(
         assert_eq!(process.count("GUILD_DELETE"), 5);
         run.within(35, "the event is counted", |_| dropped() == 1);
         // Only a new session can bring the guilds today.
-        let session = run.world.discord.lock().sessions.iter().position(|it| it.shard.0 == 0);
+        let session =
+            run.world.discord.lock().sessions.iter().position(|session| session.shard.0 == 0);
         run.world.discord.lock().end(session.expect("the shard has one"));
         run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
     }

@@ -32,7 +32,7 @@ scenarios!(
     fn lists_are_right_through_random_faults(stage: &mut Stage) {
         let choices = Choices { trouble: None, ..stage.choices };
         let mut plans = (stage.seed << 16..).map(|seed| Plan::draw(seed, choices));
-        let plan = plans.find(|it| it.nodes > 1 && it.loads.contains(&Load::Members));
+        let plan = plans.find(|plan| plan.nodes > 1 && plan.loads.contains(&Load::Members));
 
         let run = Run::start(stage.seed, plan.expect("many have members"), &stage.folder);
 

@@ -195,16 +195,17 @@ impl Run {
     /// The events that no handler has finished, of those that Discord has sent.
     fn unhandled(&self) -> Vec<u64> {
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
-        let all = (0..self.world.plan.shards as usize).flat_map(|it| discord.owed(it, usize::MAX));
-        all.filter(|it| !ledger.is_handled(*it)).collect()
+        let all = (0..self.world.plan.shards as usize)
+            .flat_map(|session| discord.owed(session, usize::MAX));
+        all.filter(|event| !ledger.is_handled(*event)).collect()
     }
 
     /// Checks that the bot handles a message of each guild, and all earlier events.
     #[track_caller]
     fn loses_nothing(&mut self, limit: u64) {
-        let last = self.guilds().into_iter().map(|it| self.write(it)).max();
+        let last = self.guilds().into_iter().map(|guild| self.write(guild)).max();
         self.within(limit, "all events are handled", |run| {
-            run.unhandled().iter().all(|it| Some(*it) > last)
+            run.unhandled().iter().all(|event| Some(*event) > last)
         });
     }
 
@@ -212,8 +213,10 @@ impl Run {
     #[track_caller]
     fn has_right_guilds(&mut self) {
         self.within(10, "the guilds are right", |run| run.guild_problem().is_none());
-        let odd =
-            self.serving().into_iter().map(|it| it.count("known role") + it.count("GUILD_DELETE"));
+        let odd = self
+            .serving()
+            .into_iter()
+            .map(|process| process.count("known role") + process.count("GUILD_DELETE"));
         assert_eq!(odd.sum::<usize>(), 0);
     }
 
@@ -239,7 +242,10 @@ impl Run {
 
     fn has_shards(&self, machine: usize) -> bool {
         let shards = self.states.newest.shards();
-        shards.values().filter_map(|it| it.assignment()).any(|it| it.node == self.id(machine))
+        shards
+            .values()
+            .filter_map(|shard| shard.assignment())
+            .any(|assignment| assignment.node == self.id(machine))
     }
 
     fn guilds(&self) -> Vec<GuildId> {
@@ -273,15 +279,17 @@ impl Run {
     #[track_caller]
     fn stop(&mut self, machines: &[usize]) {
         self.cluster.effects.extend(machines.iter().copied().map(Down));
-        machines.iter().for_each(|it| self.cluster.machines[*it].stop());
+        machines.iter().for_each(|machine| self.cluster.machines[*machine].stop());
         self.within(60, "the stop ends", |run| {
-            machines.iter().all(|it| run.world.node(*it).is_none())
+            machines.iter().all(|machine| run.world.node(*machine).is_none())
         });
     }
 
     /// The machines, beginning with the leader's.
     fn leader_first(&self) -> [usize; 3] {
-        let leads = |it: &usize| self.world.node(*it).is_some_and(|it| it.probe.raft.is_leader());
+        let leads = |machine: &usize| {
+            self.world.node(*machine).is_some_and(|node| node.probe.raft.is_leader())
+        };
         [0, 1, 2].map(|nth| ((0..3).find(leads).expect("there is a leader") + nth) % 3)
     }
 
@@ -303,7 +311,7 @@ impl Run {
     #[track_caller]
     fn serves(&mut self, limit: u64, process: &Process) {
         let what = format!("process {} serves", process.id);
-        self.within(limit, &what, |run| run.serving().iter().any(|it| it.id == process.id));
+        self.within(limit, &what, |run| run.serving().iter().any(|other| other.id == process.id));
     }
 
     /// Waits until the bot has one process, which gets events.
@@ -320,7 +328,7 @@ impl Run {
 
     /// Changes the bot's code on these machines.
     fn edit(&self, machines: impl IntoIterator<Item = usize>, change: impl Fn(&mut Habits)) {
-        machines.into_iter().for_each(|it| change(&mut self.world.code.lock()[it]));
+        machines.into_iter().for_each(|machine| change(&mut self.world.code.lock()[machine]));
     }
 
     /// Begins a deploy, and returns its first process.

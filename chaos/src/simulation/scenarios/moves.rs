@@ -16,7 +16,7 @@ impl Run {
     pub(super) fn successor_of(&mut self, old: &Process) -> &'static Process {
         let find = |run: &Self| {
             let mut all = run.world.living().into_iter();
-            all.find(|it| it.id != old.id && it.got.lock().ready_at.is_some())
+            all.find(|process| process.id != old.id && process.got.lock().ready_at.is_some())
         };
         self.within(15, "a successor has its guilds", |run| find(run).is_some());
         find(self).expect("it was just found")
@@ -46,7 +46,9 @@ impl Run {
         self.suffer([Drained(at)]);
 
         self.within(limit, "both successors fail", |run| {
-            others(at).iter().all(|it| run.states.newest.failure_of(run.id(*it)).is_some())
+            others(at)
+                .iter()
+                .all(|machine| run.states.newest.failure_of(run.id(*machine)).is_some())
         });
         assert_eq!(self.only_process(10).id, bot.id);
         self.pass(seconds(10));
@@ -59,10 +61,10 @@ impl Run {
 scenarios!(
     fn a_drained_bot_stays_while_its_successors_crash_and_moves_once_one_works(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.stays_despite(bot, |it| it.crashes_after = Some(seconds(2)), 30);
+        run.stays_despite(bot, |habits| habits.crashes_after = Some(seconds(2)), 30);
         let [mended, _] = others(at);
 
-        run.edit([mended], |it| it.crashes_after = None);
+        run.edit([mended], |habits| habits.crashes_after = None);
         run.cluster.machines[mended].stop();
 
         run.within(40, "the old process ends", |_| !bot.is_alive());
@@ -73,21 +75,21 @@ scenarios!(
     fn a_drained_bot_stays_while_its_successors_hang(stage: &mut Stage) {
         let (run, bot, _) = stage.hosts(3, "");
 
-        run.stays_despite(bot, |it| it.hangs_after = Some(seconds(2)), 80);
+        run.stays_despite(bot, |habits| habits.hangs_after = Some(seconds(2)), 80);
     }
 
     fn a_drained_bot_stays_while_the_children_of_its_successors_crash(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, _) = stage.hosts(3, "");
 
-        run.stays_despite(bot, |it| it.crashes_after = Some(seconds(2)), 30);
+        run.stays_despite(bot, |habits| habits.crashes_after = Some(seconds(2)), 30);
     }
 
     fn a_drained_bot_stays_while_its_successors_crash_in_their_ready_listeners(stage: &mut Stage) {
         stage.habits.prepares = Some(seconds(3));
         let (run, bot, _) = stage.hosts(3, "");
 
-        run.stays_despite(bot, |it| it.crashes_after = Some(seconds(1)), 30);
+        run.stays_despite(bot, |habits| habits.crashes_after = Some(seconds(1)), 30);
     }
 
     fn a_node_that_stops_keeps_the_bot_until_a_successor_has_passed(stage: &mut Stage) {
@@ -109,7 +111,7 @@ scenarios!(
 
     fn a_node_that_stops_keeps_the_bot_for_45_s_if_all_successors_fail(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit(others(at), |it| it.crashes_after = Some(seconds(2)));
+        run.edit(others(at), |habits| habits.crashes_after = Some(seconds(2)));
         run.cluster.effects.insert(Down(at));
 
         run.cluster.machines[at].stop();
@@ -117,7 +119,7 @@ scenarios!(
         run.pass(seconds(40));
         run.loses_nothing(2);
         assert_eq!(run.only_process(1).id, bot.id);
-        run.edit(0..3, |it| it.crashes_after = None);
+        run.edit(0..3, |habits| habits.crashes_after = None);
         run.within(10, "the stop ends", |run| run.world.node(at).is_none());
         run.only_process(15);
         run.loses_nothing(5);
@@ -127,7 +129,7 @@ scenarios!(
         let (run, bot, at) = stage.hosts(3, "");
         run.suffer([Drained(at)]);
         let first = run.successor_of(bot).machine().expect("a node has started it");
-        run.edit([3 - at - first], |it| it.start = seconds(20));
+        run.edit([3 - at - first], |habits| habits.start = seconds(20));
         run.pass(seconds(2));
         run.allow_repeats();
 
@@ -148,7 +150,7 @@ scenarios!(
         run.suffer([Drained(at)]);
         let successor = run.successor_of(bot);
         let frozen = successor.machine().expect("a node has started it");
-        run.edit([3 - at - frozen], |it| it.start = seconds(30));
+        run.edit([3 - at - frozen], |habits| habits.start = seconds(30));
         run.pass(seconds(2));
         run.allow_repeats();
         run.suffer([Drained(at), Frozen(frozen)]);
@@ -166,10 +168,10 @@ scenarios!(
 
     fn the_new_process_of_a_deploy_leaves_a_slow_successor_its_trial(stage: &mut Stage) {
         let (run, _, at) = stage.hosts(3, "");
-        run.edit(others(at), |it| it.start = seconds(20));
+        run.edit(others(at), |habits| habits.start = seconds(20));
         // The deploy's process logs in before the successor, while that loads its guilds, or in its trial.
         let start = millis(19_000, 24_000);
-        run.edit([at], |it| it.start = start);
+        run.edit([at], |habits| habits.start = start);
         run.allow_repeats();
         run.deploy();
 
@@ -180,7 +182,7 @@ scenarios!(
 
     fn a_process_that_restarts_on_the_old_node_leaves_the_successor_its_trial(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([at], |it| it.start = seconds(1));
+        run.edit([at], |habits| habits.start = seconds(1));
         run.suffer([Drained(at)]);
         run.successor_of(bot);
 
@@ -191,10 +193,10 @@ scenarios!(
 
     fn a_process_that_restarts_on_the_old_node_takes_over_from_a_hung_successor(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit([at], |it| it.start = seconds(1));
+        run.edit([at], |habits| habits.start = seconds(1));
         run.suffer([Drained(at)]);
         let successor = run.successor_of(bot);
-        run.edit(others(at), |it| it.start = seconds(30));
+        run.edit(others(at), |habits| habits.start = seconds(30));
 
         bot.crash();
         successor.hang();
@@ -207,10 +209,10 @@ scenarios!(
 
     fn code_that_crashes_in_a_move_and_in_a_deploy_leaves_the_old_process(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
-        run.edit(0..3, |it| it.crashes_after = Some(seconds(2)));
+        run.edit(0..3, |habits| habits.crashes_after = Some(seconds(2)));
         // The deploy's process logs in during the trial of either successor, or after both.
         let start = millis(2_000, 12_000);
-        run.edit([at], |it| it.start = start);
+        run.edit([at], |habits| habits.start = start);
         run.allow_repeats();
         run.deploy();
 
@@ -218,7 +220,9 @@ scenarios!(
 
         assert!(run.deployed(30).is_err());
         run.within(30, "both successors fail", |run| {
-            others(at).iter().all(|it| run.states.newest.failure_of(run.id(*it)).is_some())
+            others(at)
+                .iter()
+                .all(|machine| run.states.newest.failure_of(run.id(*machine)).is_some())
         });
         assert_eq!(run.only_process(10).id, bot.id);
         assert_eq!((logged(FAILED_TRIAL), run.world.processes.lock().len()), (2, 4));

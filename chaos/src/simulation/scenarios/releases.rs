@@ -17,7 +17,7 @@ impl Run {
     fn update(&mut self, machine: usize, code: Habits) -> &'static Process {
         self.stop(&[machine]);
         let bot = self.only_process(10);
-        self.edit([machine], |it| *it = code);
+        self.edit([machine], |habits| *habits = code);
         self.is_whole();
         self.within(5, "it is a host", |run| run.states.newest.is_host(run.id(machine)));
         bot
@@ -42,7 +42,7 @@ scenarios!(
 
         run.update(first, run.new_code());
         run.within(15, "the release passes", |run| run.states.newest.has_passed(run.id(first)));
-        let others = [at, (at + 2) % 3].map(|it| run.update(it, run.new_code()).id);
+        let others = [at, (at + 2) % 3].map(|machine| run.update(machine, run.new_code()).id);
 
         assert_eq!((others, run.only_process(5).machine()), ([1, 1], Some(first)));
         run.loses_nothing(2);
@@ -79,7 +79,7 @@ scenarios!(
         let first = usize::from(at == 0);
         run.update(first, Habits { is_broken: true, ..run.new_code() });
         run.fails_on(first, 10);
-        run.edit([first], |it| it.is_broken = false);
+        run.edit([first], |habits| habits.is_broken = false);
 
         run.kill(at);
         assert_eq!(run.only_process(10).machine(), Some(3 - at - first));
@@ -106,7 +106,7 @@ scenarios!(
     fn without_a_release_the_status_names_a_host_whose_copy_has_failed(stage: &mut Stage) {
         let (run, bot, at) = stage.hosts(3, "");
 
-        run.edit([at], |it| it.is_broken = true);
+        run.edit([at], |habits| habits.is_broken = true);
         bot.crash();
 
         run.logs(10, "do not continue an update");
@@ -127,7 +127,7 @@ scenarios!(
             run.pass(seconds(1));
         }
         run.within(30, "the shards are balanced", |run| run.has_shards(at));
-        assert!(run.states.newest.claims().granted().all(|it| it.is_resumable), "too early");
+        assert!(run.states.newest.claims().granted().all(|claim| claim.is_resumable), "too early");
         run.fails_on(at, 1);
     }
 );

@@ -51,7 +51,7 @@ scenarios!(
         stage.habits.prepares = Some(seconds(2));
         let (run, ..) = stage.hosts(1, "");
         run.set_events_per_second(0.0);
-        run.edit([0], |it| it.hangs_after = Some(seconds(1)));
+        run.edit([0], |habits| habits.hangs_after = Some(seconds(1)));
 
         run.deploy();
 
@@ -65,11 +65,11 @@ scenarios!(
     fn a_child_that_crashes_in_its_ready_listener_fails_the_deploy(stage: &mut Stage) {
         (stage.habits.prepares, stage.habits.has_manager) = (Some(seconds(2)), true);
         let (run, old, _) = stage.hosts(1, "");
-        run.edit([0], |it| it.crashes_after = Some(seconds(1)));
+        run.edit([0], |habits| habits.crashes_after = Some(seconds(1)));
 
         run.deploy();
 
-        assert!(run.deployed(10).is_err_and(|it| it.contains("before it got ready")));
+        assert!(run.deployed(10).is_err_and(|error| error.contains("before it got ready")));
         assert_eq!(run.only_process(5).id, old.id);
     }
 
@@ -116,7 +116,7 @@ scenarios!(
         (stage.habits.prepares, stage.habits.has_manager) = (Some(seconds(2)), true);
         let (run, bot, at) = stage.hosts(3, "");
 
-        run.edit([at], |it| it.crashes_after = Some(seconds(1)));
+        run.edit([at], |habits| habits.crashes_after = Some(seconds(1)));
         bot.crash();
 
         assert_ne!(run.only_process(20).machine(), Some(at));

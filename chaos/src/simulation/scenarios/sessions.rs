@@ -15,7 +15,7 @@ scenarios!(
         }
 
         run.has_right_guilds();
-        assert_eq!(["RESUMED", "op 9"].map(|it| process.count(it)), [5, 0]);
+        assert_eq!(["RESUMED", "op 9"].map(|name| process.count(name)), [5, 0]);
     }
 
     fn a_session_that_has_ended_is_not_resumed(stage: &mut Stage) {
@@ -32,7 +32,7 @@ scenarios!(
         drop(got);
 
         run.loses_nothing(3);
-        assert_eq!(["RESUMED", "op 9"].map(|it| second.count(it)), [0, 1]);
+        assert_eq!(["RESUMED", "op 9"].map(|name| second.count(name)), [0, 1]);
     }
 
     fn a_process_that_has_to_identify_again_gets_no_event_twice(stage: &mut Stage) {
@@ -63,7 +63,10 @@ scenarios!(
 
         run.loses_nothing(5);
         run.has_right_guilds();
-        assert_eq!((all.map(|it| it.count("READY")), run.identifies_spent()), ([1, 2], 0));
+        assert_eq!(
+            (all.map(|process| process.count("READY")), run.identifies_spent()),
+            ([1, 2], 0)
+        );
     }
 
     fn no_event_repeats_after_all_nodes_have_stopped_at_once_even_if_one_is_slow(
@@ -80,7 +83,7 @@ scenarios!(
 
         run.stop(&[0, 1, 2]);
         run.pass(seconds(2));
-        all.iter().for_each(|it| it.kill());
+        all.iter().for_each(|process| process.kill());
         run.is_whole();
         (0..3).for_each(|index| _ = run.connect(0, [index, 3]));
 
@@ -105,7 +108,7 @@ scenarios!(
         run.loses_nothing(5);
 
         run.has_right_guilds();
-        assert_eq!(all.map(|it| it.count("closed") + it.count("op 9")), [0; 5]);
+        assert_eq!(all.map(|process| process.count("closed") + process.count("op 9")), [0; 5]);
     }
 
     fn a_process_gets_all_commands_after_a_false_loss_of_its_entry_node(stage: &mut Stage) {
@@ -117,7 +120,7 @@ scenarios!(
         run.logs(3, NODE_IS_LOST);
 
         let guilds = run.guilds();
-        guilds.iter().for_each(|it| run.world.discord.lock().interact(*it));
+        guilds.iter().for_each(|guild| run.world.discord.lock().interact(*guild));
         run.suffer([]);
 
         run.within(2, "all commands come", |_| process.count("INTERACTION_CREATE") == guilds.len());
@@ -129,7 +132,13 @@ scenarios!(
         let run = stage.nodes(3, "");
         let process = run.connect(0, [0, 1]);
         let sockets = |run: &Run| {
-            run.world.discord.lock().sessions.iter().map(|it| it.connection).collect::<Vec<_>>()
+            run.world
+                .discord
+                .lock()
+                .sessions
+                .iter()
+                .map(|session| session.connection)
+                .collect::<Vec<_>>()
         };
         let before = sockets(run);
 

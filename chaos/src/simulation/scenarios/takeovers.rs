@@ -24,13 +24,13 @@ scenarios!(
 
         for total in [1, 3, 5, 16] {
             let all: Vec<_> =
-                (0..total).map(|it| run.launch(it as usize % 3, [it, total])).collect();
+                (0..total).map(|index| run.launch(index as usize % 3, [index, total])).collect();
 
-            all.iter().for_each(|it| run.serves(10, it));
+            all.iter().for_each(|process| run.serves(10, process));
             run.loses_nothing(2);
             run.has_right_guilds();
             assert_eq!(
-                all.iter().map(|it| it.count("GUILD_CREATE")).sum::<usize>(),
+                all.iter().map(|process| process.count("GUILD_CREATE")).sum::<usize>(),
                 run.guilds().len()
             );
         }
@@ -55,14 +55,15 @@ scenarios!(
         let (run, old, new) = begin_takeover(stage, 3);
         let guild = run.guilds()[0];
 
-        let [message, role] = [false, true].map(|it| run.world.discord.lock().cause(guild, it));
+        let [message, role] =
+            [false, true].map(|is_role| run.world.discord.lock().cause(guild, is_role));
         run.world.discord.lock().interact(guild);
 
         run.within(1, "the command comes", |_| old.count("INTERACTION_CREATE") == 1);
         assert_eq!(old.got.lock().events.last(), Some(&message));
         new.block(Duration::ZERO);
         run.within(3, "the change comes", |_| new.got.lock().events == [role]);
-        assert_eq!(["INTERACTION_CREATE", "known role"].map(|it| new.count(it)), [0, 0]);
+        assert_eq!(["INTERACTION_CREATE", "known role"].map(|name| new.count(name)), [0, 0]);
         new.kill();
         run.serves(5, old);
     }
@@ -72,10 +73,12 @@ scenarios!(
         // This change waits for the new process, so the next owner replays all later events.
         let guilds = run.guilds();
         let (changed, others) = guilds.split_at(run.world.plan.shards as usize);
-        changed.iter().for_each(|it| _ = run.world.discord.lock().cause(*it, true));
-        let lent: Vec<_> = others.iter().map(|it| run.write(*it)).collect();
+        changed.iter().for_each(|guild| _ = run.world.discord.lock().cause(*guild, true));
+        let lent: Vec<_> = others.iter().map(|guild| run.write(*guild)).collect();
         run.pass(seconds(2));
-        assert!(run.has_shards(1) && lent.iter().all(|it| old.got.lock().events.contains(it)));
+        assert!(
+            run.has_shards(1) && lent.iter().all(|event| old.got.lock().events.contains(event))
+        );
 
         run.kill(1);
         run.pass(seconds(4));
@@ -84,7 +87,7 @@ scenarios!(
         run.serves(10, old);
         run.loses_nothing(5);
         let events = old.got.lock().events.clone();
-        assert_eq!(events.iter().filter(|it| lent.contains(it)).count(), lent.len());
+        assert_eq!(events.iter().filter(|event| lent.contains(event)).count(), lent.len());
     }
 
     fn a_process_that_returns_before_it_is_ready_gets_no_event_too_early(stage: &mut Stage) {
@@ -114,7 +117,7 @@ scenarios!(
     fn with_spares_one_of_three_replicas_gets_ready_and_the_next_when_it_dies(stage: &mut Stage) {
         let run = stage.nodes(3, "--spares true");
         let replicas = [0, 1, 2].map(|machine| run.launch(machine, [0, 1]));
-        let ready = || replicas.iter().map(|it| it.count("READY")).sum::<usize>();
+        let ready = || replicas.iter().map(|replica| replica.count("READY")).sum::<usize>();
         run.pass(seconds(5));
         assert_eq!(ready(), 1);
 
@@ -130,7 +133,9 @@ scenarios!(
 
         for index in 0..4 {
             run.connect(1, [index, 4]);
-            run.guilds().into_iter().for_each(|it| _ = run.world.discord.lock().cause(it, true));
+            run.guilds()
+                .into_iter()
+                .for_each(|guild| _ = run.world.discord.lock().cause(guild, true));
             run.loses_nothing(3);
         }
 

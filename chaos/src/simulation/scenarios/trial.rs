@@ -13,11 +13,11 @@ impl Run {
         let place = |role: Role| places[role as usize];
         self.let_lead(place(round.leader));
         if let Some((habit, roles)) = &round.habit {
-            self.edit(roles.iter().copied().map(place), |it| match *habit {
-                Habit::Slow(more) => it.start += seconds(more),
-                Habit::Stuck => it.is_stuck = true,
-                Habit::Broken => it.is_broken = true,
-                Habit::Fragile => it.crashes_after = Some(seconds(FRAGILE_FOR)),
+            self.edit(roles.iter().copied().map(place), |habits| match *habit {
+                Habit::Slow(more) => habits.start += seconds(more),
+                Habit::Stuck => habits.is_stuck = true,
+                Habit::Broken => habits.is_broken = true,
+                Habit::Fragile => habits.crashes_after = Some(seconds(FRAGILE_FOR)),
             });
         }
         let (began, mut lasting) = (now(), [vec![], vec![], vec![]]);
@@ -26,11 +26,14 @@ impl Run {
         for &(at, step) in &round.steps {
             self.pass((began + seconds(at)).saturating_sub(now()));
             record::tell(&format!("{step:?}, on the machines {places:?}"));
-            let bots =
-                self.world.living().into_iter().filter(|it| it.got.lock().ready_at.is_some());
+            let bots = self
+                .world
+                .living()
+                .into_iter()
+                .filter(|process| process.got.lock().ready_at.is_some());
             match step {
                 Step::Hang => bots.for_each(Process::hang),
-                Step::Block(span) => bots.for_each(|it| it.block(seconds(span))),
+                Step::Block(span) => bots.for_each(|bot| bot.block(seconds(span))),
                 Step::Crash => bots.for_each(Process::crash),
                 Step::Deploy(role) => self.cluster.machines[place(role)].deploy(),
                 Step::Restart(role) => self.cluster.machines[place(role)].stop(),
@@ -40,13 +43,15 @@ impl Run {
                     lasting[place(role)] = vec![Down(place(role))];
                 }
                 Step::Return(role) => lasting[place(role)].clear(),
-                Step::Mend(role) => self.edit([place(role)], |it| *it = self.world.plan.habits),
+                Step::Mend(role) => {
+                    self.edit([place(role)], |habits| *habits = self.world.plan.habits)
+                }
             }
             self.suffer(lasting.concat());
         }
         self.pass(ends_at.saturating_sub(now()));
         self.within(90, "no node stops", |run| {
-            !run.cluster.machines.iter().any(|it| it.is_stopping())
+            !run.cluster.machines.iter().any(|machine| machine.is_stopping())
         });
     }
 
@@ -78,7 +83,7 @@ scenarios!(
             places[..=bot.machine().expect("a node has started it")].rotate_right(1);
             run.play_round(round, places);
             run.is_back(plan.allowed(nth));
-            run.edit(0..3, |it| *it = run.world.plan.habits);
+            run.edit(0..3, |habits| *habits = run.world.plan.habits);
             run.is_whole();
             bot = run.only_process(90);
             let is_fair = logged("the bot hangs") == hangs || plan.may_end_as_hung(round);

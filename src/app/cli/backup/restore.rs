@@ -130,7 +130,7 @@ pub(in crate::app::cli) async fn run(arguments: Arguments) -> Result<(), Command
         _ => Some(RunningRestore::begin(&client, &backup, replace, within).await?),
     };
     let saved = if only == Some(BackupPart::Keys) { None } else { backup.jobs.as_ref() };
-    let jobs = match OptionFuture::from(saved.map(|it| JobsRestore::begin(&client, it))).await {
+    let jobs = match OptionFuture::from(saved.map(|jobs| JobsRestore::begin(&client, jobs))).await {
         Some(Err(failure)) => {
             OptionFuture::from(keys.as_ref().map(RunningRestore::abandon)).await;
             return Err(failure);

@@ -85,8 +85,9 @@ fn tend(run: &DevRun, panel: &mut Panel) {
 fn start_bar(run: &DevRun, screen: Option<&Term>, max_concurrency: u32) -> ProgressBar {
     let total =
         run.node.state().cluster_config().map_or(0, |cluster_config| cluster_config.total.get());
-    let target = screen
-        .map_or_else(ProgressDrawTarget::hidden, |it| ProgressDrawTarget::term(it.clone(), 10));
+    let target = screen.map_or_else(ProgressDrawTarget::hidden, |screen| {
+        ProgressDrawTarget::term(screen.clone(), 10)
+    });
     let bar = ProgressBar::with_draw_target(Some(total.into()), target);
     let style = ProgressStyle::with_template("shards     {bar:40} {pos}/{len}  {msg}")
         .expect("a constant template");

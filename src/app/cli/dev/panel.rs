@@ -59,7 +59,7 @@ pub(super) struct PanelNode<'a> {
 impl Panel {
     /// Call this before any node starts.
     pub(super) fn open(simulator: &Simulator, arguments: &Arguments) -> Self {
-        let words: Vec<_> = arguments.command.iter().map(|it| it.to_string_lossy()).collect();
+        let words: Vec<_> = arguments.command.iter().map(|word| word.to_string_lossy()).collect();
         let chat = ChatLink::of(simulator);
         chat.keep_commands_in(&cache_file(COMMANDS));
         chat.show(json!({}), !words.is_empty());
@@ -121,8 +121,10 @@ impl Panel {
         if pid.is_some() || has_crashed {
             buttons.push(DEPLOY_BOT.to_owned());
         }
-        let bot =
-            self.command.as_ref().map(|it| json!({ "command": it, "status": status, "pid": pid }));
+        let bot = self
+            .command
+            .as_ref()
+            .map(|command| json!({ "command": command, "status": status, "pid": pid }));
         let nodes: Value = nodes.iter().map(|node| node.shown(view)).collect();
         let stage = json!({ "bot": bot, "nodes": nodes, "buttons": buttons });
         let mut pressed = self.chat.show(stage, self.has_bot() && !self.was_ready);
@@ -139,7 +141,11 @@ impl Panel {
             let deploying = tokio::spawn(deploy(bot.clone(), self.chat.clone()));
             self.deploy = Some(AbortOnDropHandle::new(deploying));
         }
-        pressed.iter().filter_map(|it| it.strip_prefix("kill-")).map(str::to_owned).collect()
+        pressed
+            .iter()
+            .filter_map(|button| button.strip_prefix("kill-"))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Notes whether the bot is connected, on any of the ports.
@@ -148,8 +154,8 @@ impl Panel {
         if state.is_some()
             && let Some(view) = view
         {
-            let rows = view.gateway.as_ref().map_or(&[][..], |it| &it.bot_shards);
-            let mut groups = view.consumers.iter().flat_map(|it| &it.groups);
+            let rows = view.gateway.as_ref().map_or(&[][..], |gateway| &gateway.bot_shards);
+            let mut groups = view.consumers.iter().flat_map(|consumers| &consumers.groups);
             self.is_ready = rows.iter().any(|row| row.status == BotShardStatus::Connected)
                 || groups.any(|group| group.consumers > 0);
             self.has_connected |= !rows.is_empty() && !self.has_old_data;
@@ -220,8 +226,9 @@ impl Panel {
 impl PanelNode<'_> {
     fn shown(&self, view: Option<&StatusView>) -> Value {
         let rows = view.map_or(&[][..], |view| &view.shards);
-        let chat =
-            ShardTotal::new(rows.len() as u32).ok().map(|it| shard_for_guild(ChatLink::GUILD, it));
+        let chat = ShardTotal::new(rows.len() as u32)
+            .ok()
+            .map(|total| shard_for_guild(ChatLink::GUILD, total));
         let own: Vec<_> =
             rows.iter().filter(|row| row.node.as_deref() == Some(self.name)).collect();
         json!({

@@ -52,7 +52,7 @@ pub(super) async fn poll(clients: Arc<[ApiClient]>, seen: watch::Sender<PolledNo
         let answers = join_all(clients.iter().map(|client| timeout(ANSWER_WITHIN, client.view())));
         let answers: Vec<_> = answers.await.into_iter().map(|answer| answer.ok()?.ok()).collect();
         let is_ready =
-            |nth: &usize| answers[*nth].as_ref().is_some_and(|it| gateway_readiness(it).ready);
+            |nth: &usize| answers[*nth].as_ref().is_some_and(|view| gateway_readiness(view).ready);
         let ready: Vec<_> = (0..answers.len()).filter(is_ready).collect();
         let views: Vec<StatusView> = answers.into_iter().flatten().collect();
         seen.send_modify(|now| {
@@ -73,7 +73,7 @@ pub(super) async fn poll(clients: Arc<[ApiClient]>, seen: watch::Sender<PolledNo
 pub(super) async fn until_guilds_are_copied(clients: Arc<[ApiClient]>) {
     let is_copied = async |client: &ApiClient| {
         let metrics = client.page("metrics").await.unwrap_or_default();
-        String::from_utf8_lossy(&metrics).lines().any(|it| it == "apolo_guild_copies_alone 0")
+        String::from_utf8_lossy(&metrics).lines().any(|line| line == "apolo_guild_copies_alone 0")
     };
     while join_all(clients.iter().map(is_copied)).await.contains(&false) {
         sleep(METRICS_EVERY).await;

@@ -44,8 +44,8 @@ impl RecordedCounts {
             self.sessions.insert(session.id.0.clone(), session.number);
             let got = self.got.entry((*id, session.number)).or_default();
             (1..=skipped.last().0)
-                .filter(|it| skipped.contains(Sequence(*it)))
-                .for_each(|it| got.insert(it));
+                .filter(|sequence| skipped.contains(Sequence(*sequence)))
+                .for_each(|sequence| got.insert(sequence));
         }
         self
     }

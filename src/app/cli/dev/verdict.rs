@@ -52,15 +52,17 @@ pub(super) fn without_late_starts(
     settled: &Truth,
     counts: &RecordedCounts,
 ) -> Truth {
-    let earlier: BTreeSet<_> = settled.sessions.iter().map(|it| &it.id).collect();
-    truth.sessions.retain(|it| earlier.contains(&it.id) || missing(it, counts) == 0);
+    let earlier: BTreeSet<_> = settled.sessions.iter().map(|session| &session.id).collect();
+    truth.sessions.retain(|session| earlier.contains(&session.id) || missing(session, counts) == 0);
     truth
 }
 
 /// The record without the sessions that a resharding has replaced, or that have not taken over yet. They have the same
 /// events as those of the `total` live shards.
 pub(super) fn of_live_shards(mut truth: Truth, total: u32) -> Truth {
-    truth.sessions.retain(|it| it.total == total && it.end != Some(SessionEnd::ClosedByClient));
+    truth.sessions.retain(|session| {
+        session.total == total && session.end != Some(SessionEnd::ClosedByClient)
+    });
     truth
 }
 
@@ -118,6 +120,6 @@ mod tests {
         let counts = RecordedCounts::default();
         let lost = |settled| judge(&without_late_starts(truth(5), &settled, &counts), &counts);
 
-        assert_eq!([Truth::default(), truth(1)].map(|it| lost(it).missing), [0, 5]);
+        assert_eq!([Truth::default(), truth(1)].map(|settled| lost(settled).missing), [0, 5]);
     }
 }

@@ -115,7 +115,8 @@ fn intents(config: &Config, application: &ApplicationInfo) -> Finding {
 
 fn total(config: &Config, application: Option<&ApplicationInfo>, gateway: &GatewayInfo) -> u32 {
     let recommended = ShardTotal::new(gateway.shards);
-    let guilds = application.and_then(|it| it.approximate_guild_count).unwrap_or_default();
+    let guilds =
+        application.and_then(|application| application.approximate_guild_count).unwrap_or_default();
     match (config.total_shards, recommended) {
         (Some(total), _) => total.get(),
         (None, Ok(recommended)) => {
@@ -128,7 +129,8 @@ fn total(config: &Config, application: Option<&ApplicationInfo>, gateway: &Gatew
 
 /// The number of shards must be a multiple of this.
 fn multiple(application: Option<&ApplicationInfo>, gateway: &GatewayInfo) -> u32 {
-    let guilds = application.and_then(|it| it.approximate_guild_count).unwrap_or_default();
+    let guilds =
+        application.and_then(|application| application.approximate_guild_count).unwrap_or_default();
     let buckets = gateway.session_start_limit.max_concurrency;
     ShardTotal::new(gateway.shards).map_or(1, |shards| shard_multiple(guilds, shards, buckets))
 }

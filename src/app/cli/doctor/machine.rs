@@ -88,7 +88,7 @@ fn judge_syncs(at: &str, middle: Duration, worst: Duration) -> Finding {
 fn quarantined(directory: &Path) -> Option<Finding> {
     let found = quarantines(directory).unwrap_or_default();
     let newest = found.last()?.path.display();
-    let mib = found.iter().map(|it| it.bytes).sum::<u64>() >> 20;
+    let mib = found.iter().map(|quarantine| quarantine.bytes).sum::<u64>() >> 20;
     Some(Finding::warning(
         "quarantine",
         format!("damaged data was quarantined {} times, {mib} MiB in total", found.len()),

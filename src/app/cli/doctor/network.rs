@@ -57,7 +57,7 @@ pub(super) async fn name_server(config: &Config) -> Option<Finding> {
     let (host, began) = (config.discord_api.domain()?, Instant::now());
     // Behind a proxy it may fail, and without one, the check of the token says so.
     drop(lookup_host((host, 0)).await.ok()?);
-    let took = Some(began.elapsed()).filter(|it| *it >= LOOKUP_SLOW_FROM)?;
+    let took = Some(began.elapsed()).filter(|duration| *duration >= LOOKUP_SLOW_FROM)?;
     Some(Finding::warning(
         "name server",
         format!(

@@ -62,8 +62,9 @@ pub(super) fn settings(row: &QueueRow) -> String {
         || "any number at once".to_owned(),
         |at_once| format!("at most {} at once", thousands(at_once.into())),
     );
-    let rate =
-        row.rate.map_or_else(|| "at any rate".to_owned(), |it| format!("at most {}", rate(it)));
+    let rate = row
+        .rate
+        .map_or_else(|| "at any rate".to_owned(), |limit| format!("at most {}", rate(limit)));
     format!("{}: {state}; {at_once}, {rate}", escaped(&row.queue))
 }
 

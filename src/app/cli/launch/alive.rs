@@ -26,7 +26,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub(super) fn prepare() -> Result<(), CommandFailure> {
     let Some(directory) = directory() else { return Ok(()) };
     fs::create_dir_all(&directory)
-        .and_then(|()| signs(&directory)?.into_iter().try_for_each(|(_, it)| fs::remove_file(it)))
+        .and_then(|()| {
+            signs(&directory)?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))
+        })
         .map_err(|error| unusable(&directory, &error))
 }
 
@@ -37,12 +39,15 @@ pub(in crate::app::cli) fn check() -> Result<(), CommandFailure> {
             .help("Set it to the same directory for `apolo exec` and for this command.")
     })?;
     for (pid, file) in signs(&directory).map_err(|error| unusable(&directory, &error))? {
-        let age =
-            file.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
+        let age = file
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()
+            .and_then(|time| time.elapsed().ok());
         if test_kill_process(pid) == Err(Errno::SRCH) {
             // Another process may get this id later.
             let _ = fs::remove_file(file);
-        } else if let Some(age) = age.filter(|it| *it > SILENCE_MAX) {
+        } else if let Some(age) = age.filter(|age| *age > SILENCE_MAX) {
             let (pid, seconds) = (pid.as_raw_pid(), age.as_secs());
             return Err(CommandFailure::failed(format!(
                 "the bot hangs: process {pid} has been blocked for {seconds} s"

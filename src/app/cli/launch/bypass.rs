@@ -114,7 +114,8 @@ async fn sign_of_bypass(reports: &Path) -> &'static str {
         // 2. Without a network or behind a proxy, the bot shows no such connection. The steps of a build may lack the
         // scripts too, so only the last runtimes count, and time alone proves nothing.
         let mut running = processes.clone();
-        running.retain(|it| program(*it).is_some_and(|it| is_runtime(it.as_os_str())));
+        running
+            .retain(|process| program(*process).is_some_and(|path| is_runtime(path.as_os_str())));
         if running != runtimes {
             began = Instant::now();
         }

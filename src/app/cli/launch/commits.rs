@@ -19,12 +19,13 @@ pub(super) struct StartCommits(Mutex<BTreeMap<u32, String>>);
 impl StartCommits {
     pub(super) fn note(&self, process: u32, folder: &Path) {
         let runs = |id: u32| {
-            Pid::from_raw(id.cast_signed()).is_some_and(|it| test_kill_process(it).is_ok())
+            Pid::from_raw(id.cast_signed())
+                .is_some_and(|process| test_kill_process(process).is_ok())
         };
         let commit = head(folder, Environment::of_process().raw("HOME").map(Path::new));
         let mut all = self.0.lock().unpoisoned();
         all.retain(|id, _| *id != process && runs(*id));
-        all.extend(commit.map(|it| (process, it)));
+        all.extend(commit.map(|commit| (process, commit)));
     }
 
     pub(super) fn of(&self, process: u32) -> Option<String> {
@@ -35,11 +36,13 @@ impl StartCommits {
 /// The bot may be a part of a larger repository. One in the home above it has the user's settings instead.
 fn head(folder: &Path, home: Option<&Path>) -> Option<String> {
     let folder = fs::canonicalize(folder).ok()?;
-    let mut places = folder.ancestors().take_while(|it| *it == folder || Some(*it) != home);
-    let top = places.find(|it| it.join(".git").exists())?;
-    let read = |path: PathBuf| fs::read_to_string(path).ok().map(|it| it.trim().to_owned());
+    let mut places =
+        folder.ancestors().take_while(|ancestor| *ancestor == folder || Some(*ancestor) != home);
+    let top = places.find(|place| place.join(".git").exists())?;
+    let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_owned());
     // In a worktree or a submodule, `.git` is a file that names the folder.
-    let named = read(top.join(".git")).and_then(|it| Some(top.join(it.strip_prefix("gitdir: ")?)));
+    let named =
+        read(top.join(".git")).and_then(|text| Some(top.join(text.strip_prefix("gitdir: ")?)));
     let own = named.unwrap_or_else(|| top.join(".git"));
     let shared = own.join(read(own.join("commondir")).unwrap_or_default());
     let head = read(own.join("HEAD"))?;
@@ -49,11 +52,11 @@ fn head(folder: &Path, home: Option<&Path>) -> Option<String> {
             let packed = read(shared.join("packed-refs"))?;
             packed
                 .lines()
-                .find_map(|it| it.strip_suffix(branch)?.strip_suffix(' '))
+                .find_map(|line| line.strip_suffix(branch)?.strip_suffix(' '))
                 .map(str::to_owned)
         })?,
     };
-    ([40, 64].contains(&id.len()) && id.bytes().all(|it| it.is_ascii_hexdigit())).then_some(id)
+    ([40, 64].contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ async fn ask(client: reqwest::Client, url: String, node: usize, choice: watch::S
         let answers =
             async { request.send().await?.error_for_status()?.bytes().await }.await.is_ok();
         if answers {
-            choice.send_modify(|it| it.answered_at[node] = Some(Instant::now()));
+            choice.send_modify(|choice| choice.answered_at[node] = Some(Instant::now()));
         } else if has_answered {
             warn(&format!("the node at {url} does not answer; the bot uses one that does"));
         }
@@ -124,14 +124,14 @@ async fn forward(
         let connected = timeout(ANSWERS_WITHIN, TcpStream::connect(&addresses[node])).await;
         let Ok(Ok(mut stream)) = connected else { continue };
         bot.set_nodelay(true).and_then(|()| stream.set_nodelay(true))?;
-        choice.send_modify(|it| it.preferred = node);
+        choice.send_modify(|choice| choice.preferred = node);
         let ended = tokio::select! {
             copied = copy_bidirectional(bot, &mut stream) => copied.map(drop),
             () = silence(node, choice.subscribe()) => Err(io::ErrorKind::TimedOut.into()),
         };
         if is_gateway {
             // A node that is cut off from its cluster still answers, but closes gateway connections.
-            choice.send_modify(|it| it.pass_over(node));
+            choice.send_modify(|choice| choice.pass_over(node));
         }
         return ended;
     }
@@ -141,7 +141,7 @@ async fn forward(
 /// Waits until the node is silent while another one answers.
 async fn silence(node: usize, mut choice: watch::Receiver<NodeChoice>) {
     loop {
-        let _ = choice.wait_for(|it| it.is_silent(node)).await;
+        let _ = choice.wait_for(|choice| choice.is_silent(node)).await;
         // After a pause of this machine or its network, another node may just have been asked first.
         sleep(ASK_EVERY).await;
         if choice.borrow().is_silent(node) {
@@ -155,7 +155,8 @@ impl NodeChoice {
     fn order(&self, now: Instant) -> Vec<usize> {
         let mut nodes: Vec<_> = (0..self.answered_at.len()).collect();
         nodes.rotate_left(self.preferred);
-        nodes.sort_by_key(|it| self.answered_at[*it].is_none_or(|at| now > at + ANSWERS_WITHIN));
+        nodes
+            .sort_by_key(|node| self.answered_at[*node].is_none_or(|at| now > at + ANSWERS_WITHIN));
         nodes
     }
 

@@ -93,10 +93,11 @@ impl BotCommand {
         let mut variables = scripts.variables(&own);
         // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.
         let token = own.raw("DISCORD_TOKEN").and_then(std::ffi::OsStr::to_str);
-        variables.extend(token.map(|it| ("DISCORD_TOKEN", it.trim().into())));
+        variables.extend(token.map(|token| ("DISCORD_TOKEN", token.trim().into())));
         variables.push((GATEWAY_URL_VARIABLE, gateway.as_str().into()));
         variables.push(("APOLO_REPORTS", reports.path().into()));
-        let variables = variables.into_iter().map(|(name, it)| (name.to_owned(), it)).collect();
+        let variables =
+            variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         Ok(Self {
             words,
             gateway,

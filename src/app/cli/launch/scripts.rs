@@ -119,7 +119,8 @@ impl Scripts {
 /// Whether a program is one that loads the scripts, such as `python3.12`.
 pub(super) fn is_runtime(program: &OsStr) -> bool {
     let name = Path::new(program).file_name().and_then(OsStr::to_str).unwrap_or_default();
-    let name = name.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let name =
+        name.trim_end_matches(|character: char| character.is_ascii_digit() || character == '.');
     matches!(name, "node" | "nodejs" | "bun" | "deno" | "python")
 }
 
@@ -155,7 +156,7 @@ fn has_node_options(file: &Path) -> bool {
 /// `PYTHONPATH`. A start script runs it by its path or activates it, so no shim comes between.
 pub(super) fn hook_virtual_environments(folder: &Path, own: &Environment) {
     let folders = entries(folder).chain(own.raw("VIRTUAL_ENV").map(PathBuf::from));
-    for folder in folders.filter(|it| it.join("pyvenv.cfg").is_file()) {
+    for folder in folders.filter(|folder| folder.join("pyvenv.cfg").is_file()) {
         for version in entries(&folder.join("lib")) {
             // Most start scripts work without it.
             let _ = write(&version.join("site-packages/apolo.pth"), PATH_FILE);
@@ -170,8 +171,8 @@ fn files(own: &Environment) -> BTreeMap<PathBuf, String> {
         ("sitecustomize.py".into(), parts::sitecustomize()),
     ]);
     let folders = own.raw("PATH").into_iter().flat_map(split_paths);
-    let programs = folders.flat_map(fs::canonicalize).flat_map(|it| entries(&it));
-    for program in programs.filter(|it| is_runtime(it.as_os_str()) && it.is_file()) {
+    let programs = folders.flat_map(fs::canonicalize).flat_map(|folder| entries(&folder));
+    for program in programs.filter(|program| is_runtime(program.as_os_str()) && program.is_file()) {
         let shim =
             include_str!("shim.sh").replace("@PROGRAM@", &shell_word(&program.to_string_lossy()));
         files.entry(Path::new("bin").join(program.file_name().unwrap_or_default())).or_insert(shim);
@@ -187,7 +188,7 @@ fn places(own: &Environment) -> impl Iterator<Item = PathBuf> {
     places
         .into_iter()
         .flatten()
-        .filter(|it| it.is_absolute() && !it.to_string_lossy().contains(':'))
+        .filter(|place| place.is_absolute() && !place.to_string_lossy().contains(':'))
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {

@@ -34,7 +34,8 @@ pub(super) async fn explain(bot: &BotCommand) -> Option<String> {
         has_connected: has("gateway"),
     };
     let (gateway, seconds) = (&bot.gateway, CONNECTS_WITHIN.as_secs());
-    cause(signs).map(|it| format!("the bot has not connected to {gateway} in {seconds} s: {it}"))
+    cause(signs)
+        .map(|cause| format!("the bot has not connected to {gateway} in {seconds} s: {cause}"))
 }
 
 const fn cause(signs: Signs) -> Option<&'static str> {

@@ -13,7 +13,7 @@ pub(in crate::app::cli) fn bot_folder() -> &'static Path {
     static PATH: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
         Some(path_to(env::current_dir().ok()?, Environment::of_process().raw("PWD").map(Path::new)))
     });
-    PATH.as_deref().filter(|it| it.is_dir()).unwrap_or_else(|| Path::new("."))
+    PATH.as_deref().filter(|path| path.is_dir()).unwrap_or_else(|| Path::new("."))
 }
 
 /// Notes the bot's folder. If a link leads there, the data directory gets a path that outlasts this folder.
@@ -33,8 +33,9 @@ fn path_to(real: PathBuf, named: Option<&Path>) -> PathBuf {
         link.extend(real.strip_prefix(fs::canonicalize(&link).ok()?).ok()?);
         Some(link)
     });
-    let leads_there =
-        |it: &PathBuf| it.is_absolute() && fs::canonicalize(it).is_ok_and(|it| it == real);
+    let leads_there = |path: &PathBuf| {
+        path.is_absolute() && fs::canonicalize(path).is_ok_and(|target| target == real)
+    };
     let found = named.map(Path::to_owned).into_iter().chain(usual).find(leads_there);
     found.unwrap_or(real)
 }

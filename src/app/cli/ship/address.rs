@@ -34,16 +34,21 @@ impl FromStr for MachineAddress {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let first = text.split(':').next().unwrap_or_default();
-        let end =
-            if first.contains('[') { text.find("]:").map(|it| it + 1) } else { text.find(':') };
+        let end = if first.contains('[') {
+            text.find("]:").map(|position| position + 1)
+        } else {
+            text.find(':')
+        };
         let (login, folder) = end
             .map(|end| (&text[..end], &text[end + 1..]))
             .filter(|(_, folder)| !folder.is_empty())
             .ok_or("expected a machine and the bot's folder there, such as node-1:/srv/bot")?;
         // ssh puts the name into the shell command of a `ProxyCommand`.
         let is_name = |name: &str| {
-            name.starts_with(|it| it != '-')
-                && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:".contains(it))
+            name.starts_with(|character| character != '-')
+                && name.chars().all(|character| {
+                    character.is_ascii_alphanumeric() || "._-:".contains(character)
+                })
         };
         let address = Self { login: login.to_owned(), folder: folder.to_owned() };
         if !address.destination().split('@').all(is_name) {

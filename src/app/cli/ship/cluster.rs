@@ -86,7 +86,7 @@ impl PlacedCopy {
 
 impl Cluster {
     pub(super) fn of(view: StatusView) -> Self {
-        let bot = view.gateway.and_then(|it| it.copies).unwrap_or_default();
+        let bot = view.gateway.and_then(|gateway| gateway.copies).unwrap_or_default();
         let member = |node: &NodeRow| Member {
             id: node.id.clone(),
             name: node.name.clone(),
@@ -97,17 +97,18 @@ impl Cluster {
         let is_ending =
             |row: &CopyRow| matches!(row.status, CopyStatus::Lost | CopyStatus::Stopping);
         let copy = |row: &CopyRow| {
-            let boot = view.nodes.iter().find(|it| it.name == row.node).map_or(0, |it| it.boot);
-            let mut rivals = bot.rows.iter().filter(|it| it.bot_shard == row.bot_shard);
+            let boot =
+                view.nodes.iter().find(|node| node.name == row.node).map_or(0, |node| node.boot);
+            let mut rivals = bot.rows.iter().filter(|other| other.bot_shard == row.bot_shard);
             let usage = if row.status == CopyStatus::Ready { row.usage.as_ref() } else { None };
             PlacedCopy {
                 node: row.node.clone(),
                 bot_shard: row.bot_shard.unwrap_or_default(),
                 crashed_ms_ago: row.crashed_ms_ago,
                 is_lost: row.status == CopyStatus::Lost,
-                is_replaced: is_ending(row) && rivals.any(|it| !is_ending(it)),
+                is_replaced: is_ending(row) && rivals.any(|rival| !is_ending(rival)),
                 starts: (boot, row.restarts),
-                commit: usage.and_then(|it| it.commit.clone()?.try_into().ok()),
+                commit: usage.and_then(|usage| usage.commit.clone()?.try_into().ok()),
                 pid: row.usage.as_ref().and_then(|usage| usage.pid),
                 has_failed_deploy: row.outdated && bot.deploy_failure.is_some()
                     || row.usage.as_ref().is_some_and(|usage| usage.deploy_failure.is_some()),
@@ -125,17 +126,20 @@ impl Cluster {
             can_replace: view.format >= Format::MIN,
             can_keep: view.format >= Format::HOMES,
             switches: bot.switches,
-            has_failed_host: view.troubles.iter().any(|it| it.kind() == TroubleKind::CopyFailed),
+            has_failed_host: view
+                .troubles
+                .iter()
+                .any(|trouble| trouble.kind() == TroubleKind::CopyFailed),
         }
     }
 
     pub(super) fn member(&self, id: &str) -> Option<&Member> {
-        self.members.iter().find(|it| it.id == id)
+        self.members.iter().find(|member| member.id == id)
     }
 
     /// The copies that run the bot, or should.
     pub(super) fn running(&self) -> impl Iterator<Item = &PlacedCopy> {
-        self.copies.iter().filter(|it| !it.is_replaced)
+        self.copies.iter().filter(|copy| !copy.is_replaced)
     }
 
     /// The number of bot shards that have a copy.
@@ -148,7 +152,7 @@ impl Cluster {
     }
 
     pub(super) fn has_copy_on(&self, node: &str) -> bool {
-        self.copies.iter().any(|it| it.node == node)
+        self.copies.iter().any(|copy| copy.node == node)
     }
 
     /// The copies on the node that has answered.
@@ -207,7 +211,7 @@ impl Cluster {
 
     /// Whether a process of the bot has started, or was tried, since the earlier look.
     pub(super) fn has_started_since(&self, earlier: &Self) -> bool {
-        let starts = |it: &PlacedCopy| (it.node.clone(), it.starts);
+        let starts = |copy: &PlacedCopy| (copy.node.clone(), copy.starts);
         self.deploy != earlier.deploy
             || !self.running().map(starts).eq(earlier.running().map(starts))
     }
@@ -231,7 +235,7 @@ mod tests {
                 Some(CopiesView { rows: rows.iter().map(row).collect(), ..CopiesView::default() });
             let gateway = Some(GatewayView { copies, ..GatewayView::default() });
             let cluster = Cluster::of(StatusView { gateway, ..StatusView::default() });
-            cluster.running().map(|it| it.node.clone()).collect::<Vec<_>>()
+            cluster.running().map(|copy| copy.node.clone()).collect::<Vec<_>>()
         };
 
         assert_eq!(running(&[("a", CopyStatus::Lost)]), ["a"]);

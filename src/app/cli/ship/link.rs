@@ -225,9 +225,9 @@ impl Link {
     async fn end(&mut self) -> (Option<i32>, String) {
         let status = timeout(ENDS_WITHIN, self.process.wait()).await.ok().and_then(Result::ok);
         let _ = timeout(ENDS_WITHIN, self.last_error.wait_for(|_| false)).await;
-        let error = Some(self.last_error.borrow().clone()).filter(|it| !it.is_empty());
-        let error = error.or_else(|| status.map(|it| it.to_string()));
-        (status.and_then(|it| it.code()), error.unwrap_or_else(|| "no answer".to_owned()))
+        let error = Some(self.last_error.borrow().clone()).filter(|error| !error.is_empty());
+        let error = error.or_else(|| status.map(|status| status.to_string()));
+        (status.and_then(|status| status.code()), error.unwrap_or_else(|| "no answer".to_owned()))
     }
 }
 

@@ -180,7 +180,7 @@ impl TryFrom<String> for Commit {
     type Error = String;
 
     fn try_from(id: String) -> Result<Self, String> {
-        let is_id = [40, 64].contains(&id.len()) && id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_id = [40, 64].contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_id { Ok(Self(id)) } else { Err(format!("{id:?} is not the id of a commit")) }
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn run(Arguments { line }: Arguments) -> Result<(), CommandFailure> {
 
 /// A wrong line fails now, instead of at the next boot. Also returns the bot's command.
 fn read_line(line: &[String]) -> Result<(Config, Vec<String>), CommandFailure> {
-    let Some(name) = line.first().filter(|it| ["run", "join"].contains(&it.as_str())) else {
+    let Some(name) = line.first().filter(|name| ["run", "join"].contains(&name.as_str())) else {
         return Err(CommandFailure::usage("the line must begin with `run` or `join`").help(EXAMPLE));
     };
     let words = ["apolo"].into_iter().chain(line.iter().map(String::as_str));
@@ -116,15 +116,16 @@ fn read_line(line: &[String]) -> Result<(Config, Vec<String>), CommandFailure> {
 
 /// systemd also takes the number of a user.
 fn user() -> String {
-    let output = Command::new("id").arg("-un").output().ok().filter(|it| it.status.success());
-    let name = output.and_then(|it| String::from_utf8(it.stdout).ok());
-    name.map_or_else(|| geteuid().as_raw().to_string(), |it| it.trim().to_owned())
+    let output =
+        Command::new("id").arg("-un").output().ok().filter(|output| output.status.success());
+    let name = output.and_then(|output| String::from_utf8(output.stdout).ok());
+    name.map_or_else(|| geteuid().as_raw().to_string(), |name| name.trim().to_owned())
 }
 
 fn text_of(what: &str, path: io::Result<PathBuf>) -> Result<String, CommandFailure> {
     let path =
         path.map_err(|error| CommandFailure::failed(format!("can't find the {what}: {error}")))?;
-    let text = path.to_str().filter(|it| !it.contains(char::is_control)).map(str::to_owned);
+    let text = path.to_str().filter(|text| !text.contains(char::is_control)).map(str::to_owned);
     text.ok_or_else(|| {
         CommandFailure::failed(format!("a unit can't name the {what} {}", path.display()))
             .help("Rename it, so that its path is UTF-8 without control characters.")
@@ -162,8 +163,9 @@ fn token_file_warning(variable: &str, file: &Path, service: &str, has_other_toke
 }
 
 fn settings_warning(config: &Config, shell: &Environment) -> Option<String> {
-    let secrets = SECRETS.into_iter().filter(|it| *it != "DISCORD_TOKEN");
-    let keys = SETTINGS.iter().map(|it| it.key).chain(secrets).chain([NOTIFY_URL_VARIABLE]);
+    let secrets = SECRETS.into_iter().filter(|secret| *secret != "DISCORD_TOKEN");
+    let keys =
+        SETTINGS.iter().map(|setting| setting.key).chain(secrets).chain([NOTIFY_URL_VARIABLE]);
     let variable = |key| match config.origin(key) {
         Origin::Environment(variable) | Origin::SecretFile { variable, .. } => Some(variable),
         Origin::Flag(_) | Origin::File { .. } | Origin::Host | Origin::Default => None,

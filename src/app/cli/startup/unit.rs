@@ -25,14 +25,19 @@ impl Unit {
     pub(super) fn name(&self, installed: impl Fn(&str) -> Option<String>) -> String {
         // `current` is the usual link to the newest release.
         let last =
-            self.folder.rsplit('/').find(|it| !["", "current"].contains(it)).unwrap_or("bot");
-        let allowed =
-            |it: char| if it.is_ascii_alphanumeric() || "_.".contains(it) { it } else { '-' };
+            self.folder.rsplit('/').find(|part| !["", "current"].contains(part)).unwrap_or("bot");
+        let allowed = |character: char| {
+            if character.is_ascii_alphanumeric() || "_.".contains(character) {
+                character
+            } else {
+                '-'
+            }
+        };
         let name: String =
             "apolo-".chars().chain(last.chars().map(allowed).take(NAME_CHARS_MAX)).collect();
         let is_other =
             |line: &str| line.starts_with("WorkingDirectory=") && line != self.folder_line();
-        if installed(&name).is_some_and(|it| it.lines().any(is_other)) {
+        if installed(&name).is_some_and(|unit| unit.lines().any(is_other)) {
             return format!("{name}-{:08x}", crc32fast::hash(self.folder.as_bytes()));
         }
         name
@@ -41,7 +46,9 @@ impl Unit {
     pub(super) fn text(&self) -> String {
         let mut text = "# A node that also runs your bot, from `apolo startup`.\n".to_owned();
         // The first line and the example are for a person who edits the file.
-        for line in TEMPLATE.lines().skip(1).filter(|it| !it.starts_with("# On a single machine")) {
+        for line in
+            TEMPLATE.lines().skip(1).filter(|line| !line.starts_with("# On a single machine"))
+        {
             let _ = match line.split_once('=').unwrap_or_default().0 {
                 "User" => writeln!(text, "User={}", self.user.replace('%', "%%")),
                 "WorkingDirectory" => writeln!(text, "{}", self.folder_line()),
@@ -64,10 +71,12 @@ impl Unit {
 
     fn command(&self) -> String {
         // systemd refuses a program with quotes in its path, and has no way to write a `$` there.
-        let is_odd = self.program.contains(|it: char| it.is_control() || "\"'\\$".contains(it));
+        let is_odd = self
+            .program
+            .contains(|character: char| character.is_control() || "\"'\\$".contains(character));
         let shell: &[&str] = if is_odd { &["/bin/sh", "-c", r#"exec "$0" "$@""#] } else { &[] };
         let own = [&self.program].into_iter().chain(&self.arguments).map(String::as_str);
-        let words = shell.iter().copied().chain(own).map(|it| quoted(&it.replace('$', "$$")));
+        let words = shell.iter().copied().chain(own).map(|word| quoted(&word.replace('$', "$$")));
         words.collect::<Vec<_>>().join(" ")
     }
 }
@@ -75,7 +84,9 @@ impl Unit {
 /// Whether systemd needs no quotes around a word.
 fn is_plain(word: &str) -> bool {
     !word.is_empty()
-        && word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=:,@+".contains(it))
+        && word
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "/._-=:,@+".contains(character))
 }
 
 /// A word as a unit file needs it.
@@ -83,11 +94,11 @@ pub(super) fn quoted(word: &str) -> String {
     if is_plain(word) {
         return word.to_owned();
     }
-    let escape = |it: char| match it {
+    let escape = |character: char| match character {
         '%' => "%%".to_owned(),
-        '"' | '\\' => format!("\\{it}"),
-        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
-        _ => it.to_string(),
+        '"' | '\\' => format!("\\{character}"),
+        _ if character.is_control() => format!("\\u{:04x}", u32::from(character)),
+        _ => character.to_string(),
     };
     format!("\"{}\"", word.chars().map(escape).collect::<String>())
 }
@@ -119,7 +130,7 @@ mod tests {
             r#"ExecStart=/opt/apolo run "a b" "'\"\\" "%%n$${HOME}" ";" "" "a\u000ab""#,
             "KillMode=mixed",
         ] {
-            assert!(text.lines().any(|it| it == line), "{line} in {text}");
+            assert!(text.lines().any(|other| other == line), "{line} in {text}");
         }
         assert!(!text.contains("node-1") && !text.contains("/usr/bin/apolo"), "{text}");
     }

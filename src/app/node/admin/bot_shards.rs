@@ -138,8 +138,10 @@ impl NodeBacklogs {
         if let Some(held) = self.held {
             view.held.get_or_insert_default().include(held);
         }
-        for row in view.bot_shards.iter_mut().filter(|it| self.closed.contains(&it.bot_shard)) {
-            if row.status.is_connected() && row.process.as_ref().is_some_and(|it| it.node == name) {
+        for row in view.bot_shards.iter_mut().filter(|row| self.closed.contains(&row.bot_shard)) {
+            if row.status.is_connected()
+                && row.process.as_ref().is_some_and(|process| process.node == name)
+            {
                 row.status = BotShardStatus::Disconnected;
                 view.connected = view.connected.saturating_sub(1);
             }
@@ -154,7 +156,7 @@ impl NodeBacklogs {
 }
 
 fn missing_intents(state: &State) -> Option<String> {
-    let connected = state.claims().granted().filter(|it| it.status == ClaimStatus::Connected);
+    let connected = state.claims().granted().filter(|claim| claim.status == ClaimStatus::Connected);
     let asked = connected.fold(0, |all, claim| all | claim.process.intents);
     let missing = asked & !state.cluster_config()?.intents;
     (missing != 0).then(|| Intents::among(missing).to_string())
@@ -174,7 +176,7 @@ fn process(state: &State, process: &BotProcess, node: NodeId) -> ProcessView {
     ProcessView {
         address: process.address.clone(),
         library: process.library.clone(),
-        node: state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone()),
+        node: state.nodes().get(&node).map_or_else(|| node.to_string(), |known| known.name.clone()),
     }
 }
 

@@ -64,7 +64,7 @@ fn drain(state: &State, node: &str, wanted: bool) -> Result<(Command, String), S
     let shards = state.owned_by(id).count();
     let done = match wanted {
         true if shards == 0 => format!("{} is drained; it had no shards", known.name),
-        true if !state.nodes().iter().any(|(other, it)| *other != id && it.takes_shards()) => {
+        true if !state.nodes().iter().any(|(other, node)| *other != id && node.takes_shards()) => {
             format!(
                 "{} is drained, but keeps its {shards} shards for now, because no other node accepts any; they move \
                  to the next node that is started or undrained",

@@ -44,11 +44,11 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
     let copies = state.copies();
     let homes = state.homes();
     let row = |(id, copy): (&CopyId, &BotCopy)| CopyRow {
-        bot_shard: copy.bot_shard.map(|it| it.index),
+        bot_shard: copy.bot_shard.map(|bot_shard| bot_shard.index),
         node: state
             .nodes()
             .get(&copy.node)
-            .map_or_else(|| copy.node.to_string(), |it| it.name.clone()),
+            .map_or_else(|| copy.node.to_string(), |node| node.name.clone()),
         is_home: homes.get(copy.bot_shard.map_or(0, |own| own.index as usize))
             == Some(&Home::On(copy.node)),
         status: status(state, copy),
@@ -59,7 +59,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         crashed_ms_ago: None,
         outdated: copies.is_outdated(copy),
         usage: None,
-        failed_pid: state.code_of(copy.node).and_then(|it| it.failed_process),
+        failed_pid: state.code_of(copy.node).and_then(|code| code.failed_process),
         stopped: state.bot_stop().ended.contains(id),
         release: state.release_of(copy.node).map(str::to_owned),
     };
@@ -67,14 +67,16 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
     rows.sort_by_key(|row| row.bot_shard);
     let ready = copies.placed.values().filter(|copy| status(state, copy) == CopyStatus::Ready);
     let ready: BTreeSet<_> = ready.map(|copy| copy.bot_shard).collect();
-    let mut hosts: Vec<_> = state.staying_hosts().map(|(id, it)| (it.name.clone(), id)).collect();
+    let mut hosts: Vec<_> =
+        state.staying_hosts().map(|(id, host)| (host.name.clone(), id)).collect();
     hosts.sort_unstable();
-    let differs = |id| state.offer_of(id).is_some_and(|it| it.bot_shards != copies.bot_shards);
+    let differs =
+        |id| state.offer_of(id).is_some_and(|offer| offer.bot_shards != copies.bot_shards);
     let notes = state.deploy_notes().iter();
     let notes = notes.map(|(node, note)| in_words(note, &name_of(state, *node)));
     let mut view = CopiesView {
         wanted: copies.bot_shards.map_or(1, ShardTotal::get),
-        ready: copies.wanted().map(|it| u32::from(ready.contains(&it))).sum(),
+        ready: copies.wanted().map(|bot_shard| u32::from(ready.contains(&bot_shard))).sum(),
         differing: hosts
             .iter()
             .filter(|(_, id)| differs(*id))
@@ -102,7 +104,7 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         update_obstacle: own
             .release
             .as_ref()
-            .and_then(|it| super::findings::of_release(state, own.id, it)),
+            .and_then(|release| super::findings::of_release(state, own.id, release)),
     };
     view.warnings.extend(super::shipping::note(state));
     Some(view)
@@ -124,9 +126,10 @@ fn status(state: &State, copy: &BotCopy) -> CopyStatus {
 
 /// A report is later than the claims, and a lost node's last one stays.
 fn is_connected(state: &State, copy: &BotCopy) -> bool {
-    let connected = state.claims().granted().filter(|it| it.status == ClaimStatus::Connected);
-    let waiting = state.claims().waiting().iter().map(|it| (it.node, it.process.bot_shard));
-    let mut all = connected.map(|it| (it.node, it.process.bot_shard)).chain(waiting);
+    let connected = state.claims().granted().filter(|claim| claim.status == ClaimStatus::Connected);
+    let waiting =
+        state.claims().waiting().iter().map(|waiter| (waiter.node, waiter.process.bot_shard));
+    let mut all = connected.map(|claim| (claim.node, claim.process.bot_shard)).chain(waiting);
     all.any(|(node, bot_shard)| node == copy.node && copy.overlaps(Some(bot_shard)))
 }
 

@@ -37,7 +37,7 @@ pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
             continue;
         }
         has_launcher |= findings.has_launcher;
-        if let Some(port) = state.code_of(id).and_then(|it| it.lost_port) {
+        if let Some(port) = state.code_of(id).and_then(|code| code.lost_port) {
             warnings.push(format!(
                 "nothing listens on port {port} of {name} since the last deploy, perhaps because the old process \
                  still held it: deploy again, and set --deploy stop-first"
@@ -63,9 +63,9 @@ pub(in crate::app::node) fn sources_differ(state: &State) -> bool {
 
 /// Replaces each warning by its form with the names of files.
 pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
-    let [hidden, shown] = [FileNames::Hidden, FileNames::Shown].map(|it| warnings(state, it));
+    let [hidden, shown] = [FileNames::Hidden, FileNames::Shown].map(|names| warnings(state, names));
     let mut named: BTreeMap<_, _> = hidden.into_iter().zip(shown).collect();
-    for warning in gateway.copies.iter_mut().flat_map(|it| &mut it.warnings) {
+    for warning in gateway.copies.iter_mut().flat_map(|copies| &mut copies.warnings) {
         if let Some(named) = named.remove(&*warning) {
             *warning = named;
         }
@@ -81,7 +81,7 @@ pub(in crate::app::node) fn troubles(
     failed_at.retain(|id, _| state.failure_of(*id).is_some());
     let hosts = state.staying_hosts().filter_map(|(id, node)| {
         let (name, failure) = (&node.name, state.failure_of(id));
-        let of_release = state.release_of(id).and_then(|it| of_release(state, id, it));
+        let of_release = state.release_of(id).and_then(|release| of_release(state, id, release));
         let is_old =
             failure.is_some() && now - *failed_at.entry(id).or_insert(now) >= FAILURE_WARNS_FOR;
         let diagnosis = match of_release {
@@ -95,10 +95,12 @@ pub(in crate::app::node) fn troubles(
 
 /// Adds this node's own release to the troubles. These are up to a second old, and the release may not be committed yet.
 pub(super) fn with_own_release(mut view: StatusView) -> StatusView {
-    let obstacle = view.gateway.as_ref().and_then(|it| it.copies.as_ref()?.update_obstacle.clone());
+    let obstacle =
+        view.gateway.as_ref().and_then(|gateway| gateway.copies.as_ref()?.update_obstacle.clone());
     let kinds = [TroubleKind::NewRelease, TroubleKind::CopyFailed];
-    let is_told =
-        |it: &Trouble| it.node.as_ref() == Some(&view.node.name) && kinds.contains(&it.kind());
+    let is_told = |trouble: &Trouble| {
+        trouble.node.as_ref() == Some(&view.node.name) && kinds.contains(&trouble.kind())
+    };
     if let Some(obstacle) = obstacle
         && !view.troubles.iter().any(is_told)
     {

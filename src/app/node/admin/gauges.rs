@@ -66,9 +66,10 @@ pub(in crate::app::node) fn publish(view: &StatusView, more: ExtraGauges) {
     whether_ready(view);
     gauge!("apolo_format").set(view.format.0);
     gauge!("apolo_draining").set(is(view.draining));
-    let side = view.resharding.as_ref().and_then(|it| it.side.as_ref());
+    let side = view.resharding.as_ref().and_then(|resharding| resharding.side.as_ref());
     gauge!("apolo_shards_side").set(side.map_or(0, |side| side.shards.len()) as f64);
-    let is_blocked = view.resharding.as_ref().is_some_and(|it| it.obstacle.is_some());
+    let is_blocked =
+        view.resharding.as_ref().is_some_and(|resharding| resharding.obstacle.is_some());
     gauge!("apolo_reshard_blocked").set(is(is_blocked));
     gauge!("apolo_halted").set(is(view.halted.is_some()));
     gauge!("apolo_store_write_under_way_seconds").set(view.write_under_way_ms.map_or(0.0, seconds));

@@ -163,7 +163,7 @@ impl BotOutput {
 
     /// All kept processes, the oldest first.
     pub(in crate::app::node) fn saved(&self) -> Vec<SavedProcess> {
-        self.kept().processes.iter().map(|it| it.lock().unpoisoned().saved()).collect()
+        self.kept().processes.iter().map(|process| process.lock().unpoisoned().saved()).collect()
     }
 
     /// Takes the processes of an earlier start of the node, before this one has any.
@@ -187,7 +187,7 @@ impl BotOutput {
         let (last_id, has_run_bot) = (kept.last_id, !kept.processes.is_empty());
         let is_wanted = |(id, line): &&(u64, LogLine)| {
             (*id > after || after > last_id)
-                && bot_shard.is_none_or(|it| it == line.bot_shard.unwrap_or(0))
+                && bot_shard.is_none_or(|wanted| wanted == line.bot_shard.unwrap_or(0))
         };
         let mut found = BTreeMap::new();
         for process in &kept.processes {
@@ -221,8 +221,8 @@ impl KeptOutput {
                 return true;
             }
             let KeptProcess { bot_shard, progress, .. } = *process.lock().unpoisoned();
-            let later = || ended.iter().filter(|it| it.0 == bot_shard);
-            let is_wanted = later().count() < ENDED_MAX || later().all(|it| it.1 < progress);
+            let later = || ended.iter().filter(|other| other.0 == bot_shard);
+            let is_wanted = later().count() < ENDED_MAX || later().all(|other| other.1 < progress);
             let fits = is_wanted && ended.len() < ENDED_IN_ALL_MAX;
             if fits {
                 ended.push((bot_shard, progress));
@@ -281,7 +281,7 @@ impl Drop for RunningProcess {
 
 /// Asks all nodes. The cursor has the id of each node's last line.
 pub(super) async fn collect(view: &NodeView, state: Arc<State>, request: LogsRequest) -> LogsView {
-    let positions = request.after.split('_').filter_map(|it| it.split_once('-'));
+    let positions = request.after.split('_').filter_map(|position| position.split_once('-'));
     let seen: BTreeMap<&str, u64> =
         positions.filter_map(|(node, id)| Some((node, id.parse().ok()?))).collect();
     let after = |node: NodeId| seen.get(node.to_string().as_str()).copied().unwrap_or(0);

@@ -61,7 +61,7 @@ pub(in crate::app::node) fn add(
             .nodes
             .values()
             .filter_map(|said| said.rest.as_ref())
-            .for_each(|it| rest.include(it));
+            .for_each(|other| rest.include(other));
     }
     if let Some(gateway) = &mut view.gateway {
         for (id, node) in state.nodes() {

@@ -91,7 +91,7 @@ impl StartupStatus {
     fn with_own_notes(&self, mut view: StatusView) -> StatusView {
         let unsaved =
             self.history_failure.reason().map(|why| NodeDiagnosis::HistoryUnsaved { why });
-        view.troubles.extend(unsaved.map(|it| it.trouble(&self.name)));
+        view.troubles.extend(unsaved.map(|diagnosis| diagnosis.trouble(&self.name)));
         view
     }
 
@@ -109,7 +109,7 @@ impl StartupStatus {
             started,
             troubles: core
                 .iter()
-                .flat_map(|it| troubles_at_start(&self.name, &it.raft.pulse()))
+                .flat_map(|core| troubles_at_start(&self.name, &core.raft.pulse()))
                 .collect(),
             wrong_clocks: self.clocks.wrong(state.as_deref()),
             leader: led.and_then(NodeCore::leader_name),

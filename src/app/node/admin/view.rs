@@ -147,13 +147,13 @@ impl NodeView {
 
     fn view_of(&self, state: &State) -> StatusView {
         let mut gateway = self.gateway.view(state, &self.name);
-        if let Some(copies) = gateway.as_mut().and_then(|it| it.copies.as_mut()) {
+        if let Some(copies) = gateway.as_mut().and_then(|gateway| gateway.copies.as_mut()) {
             self.health.add_to_copies(copies, state);
         }
         if let Some(gateway) = &mut gateway {
             self.health.add_to_bot_shards(&mut gateway.bot_shards);
         }
-        let is_served = gateway.as_ref().is_some_and(|it| it.serving);
+        let is_served = gateway.as_ref().is_some_and(|gateway| gateway.serving);
         findings::with_own_release(StatusView {
             node: api::NodeStatus {
                 id: self.me.to_string(),
@@ -251,15 +251,15 @@ impl Source for NodeView {
         gauges::publish_paths(&state, self.me, &self.peer_status.paths());
         self.jobs.publish(&state);
         if let Some(port) = &self.bot_port {
-            port.publish(view.gateway.as_ref().is_some_and(|it| it.serving));
+            port.publish(view.gateway.as_ref().is_some_and(|gateway| gateway.serving));
         }
         let Some(metrics) = &self.metrics else { return String::new() };
         let mut text = metrics.render();
         text.push_str(&Metrics::render_once(|| health::publish(&view)));
-        if let Some(shown) = view.gateway.as_ref().and_then(|it| it.copies.as_ref()) {
+        if let Some(shown) = view.gateway.as_ref().and_then(|gateway| gateway.copies.as_ref()) {
             text.push_str(&Metrics::render_once(|| copies::publish(shown)));
         }
-        if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
+        if let Some(gateway) = view.gateway.filter(|gateway| gateway.total.is_some()) {
             text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
         }
         let counts = self.health.own_counts();
@@ -322,7 +322,7 @@ impl Operations for NodeView {
     }
 
     fn name_files(&self, view: &mut StatusView) {
-        view.gateway.iter_mut().for_each(|it| findings::name_files(&self.state(), it));
+        view.gateway.iter_mut().for_each(|gateway| findings::name_files(&self.state(), gateway));
     }
 
     fn logs(&self, request: LogsRequest) -> BoxFuture<'_, Result<LogsView, String>> {

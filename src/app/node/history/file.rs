@@ -39,7 +39,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Vec<T>> {
     if version != VERSION {
         return Err(io::Error::other(format!("it has version {version} instead of {VERSION}")));
     }
-    Ok(entries.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect())
+    Ok(entries.into_iter().filter_map(|entry| serde_json::from_value(entry).ok()).collect())
 }
 
 /// Replaces the file completely or not at all. It leaves the last free space to the store.
@@ -69,7 +69,7 @@ mod tests {
     /// Reads this text as a file, and returns what is then written.
     fn rewritten<T: DeserializeOwned + Serialize>(text: &str) -> io::Result<String> {
         let data_dir = tempfile::tempdir().unwrap();
-        let [old, new] = ["old.json", "history/new.json"].map(|it| data_dir.path().join(it));
+        let [old, new] = ["old.json", "history/new.json"].map(|name| data_dir.path().join(name));
         fs::write(&old, text).unwrap();
         write(&new, read::<T>(&old)?)?;
         fs::read_to_string(new)

@@ -79,7 +79,8 @@ impl History {
 
     async fn keep_events(&self, stop: &CancellationToken) {
         let (mut last, mut seen) = (self.timeline.last(), self.timeline.first_id());
-        let is_notable = |seen| self.timeline.since(seen).iter().any(|it| it.kind.is_notable());
+        let is_notable =
+            |seen| self.timeline.since(seen).iter().any(|entry| entry.kind.is_notable());
         while !stop.is_cancelled() {
             let newest = *last.borrow_and_update();
             if is_notable(std::mem::replace(&mut seen, newest)) {

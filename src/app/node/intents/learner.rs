@@ -204,7 +204,7 @@ impl IntentLearner {
 
     /// The intents that the shards lack for those of this node's processes that are not refused.
     fn missing(&self, situation: &Situation) -> u64 {
-        let asked = situation.own.iter().filter(|it| !self.refusal().refuses(**it));
-        asked.fold(0, |all, it| all | it) & !situation.live
+        let asked = situation.own.iter().filter(|intents| !self.refusal().refuses(**intents));
+        asked.fold(0, |all, intents| all | intents) & !situation.live
     }
 }

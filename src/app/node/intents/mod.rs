@@ -101,7 +101,7 @@ async fn run(
         if learner.may_start() {
             may_start.cancel();
         }
-        let missing = situation.own.iter().fold(0, |all, it| all | it) & !situation.live;
+        let missing = situation.own.iter().fold(0, |all, intents| all | intents) & !situation.live;
         metrics::gauge!("apolo_bot_intents_missing").set(missing.count_ones());
         let Some((step, config)) = step.zip(config) else { continue };
         match take(step, config, &situation, &admin).await {

@@ -70,17 +70,18 @@ impl Situation {
     /// `extra` has the intents of this node's extra clients.
     pub(super) fn of(state: &State, me: NodeId, extra: &[u64], is_total_set: bool) -> Self {
         let (claims, resharding) = (state.claims(), state.resharding());
-        let connected = || claims.granted().filter(|it| it.status == ClaimStatus::Connected);
+        let connected = || claims.granted().filter(|claim| claim.status == ClaimStatus::Connected);
         let processes = || {
-            let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Fallback);
-            let all = connected().map(|it| (it.node, it.process.intents));
-            let all = all.chain(waiting.map(|it| (it.node, it.process.intents)));
+            let waiting =
+                claims.waiting().iter().filter(|waiter| waiter.request != ClaimRequest::Fallback);
+            let all = connected().map(|claim| (claim.node, claim.process.intents));
+            let all = all.chain(waiting.map(|waiter| (waiter.node, waiter.process.intents)));
             let all = all.chain(extra.iter().map(|bits| (me, *bits)));
             all.map(|(node, bits)| (node, Intents::among(bits).bits()))
         };
         let has_begun = state.shards().values().any(|shard| shard.checkpoint().session.0 > 0);
         let may_raise = !has_begun && !is_total_set;
-        let bot_total = claims.waiting().iter().map(|it| it.process.bot_shard.total).max();
+        let bot_total = claims.waiting().iter().map(|waiter| waiter.process.bot_shard.total).max();
         let higher_total = bot_total.and_then(|bot| {
             if !may_raise {
                 return None;
@@ -90,18 +91,20 @@ impl Situation {
         });
         Self {
             higher_total,
-            live: state.cluster_config().map_or(0, |it| it.intents),
+            live: state.cluster_config().map_or(0, |config| config.intents),
             history: match state.ledger().granted() {
                 _ if has_begun => History::Sessions,
                 0 => History::NoIdentify,
                 _ => History::NoSession,
             },
-            is_halted: state.ledger().halted().is_some_and(|it| it.code == 4014),
+            is_halted: state.ledger().halted().is_some_and(|halt| halt.code == 4014),
             wanted: processes().map(|(_, bits)| bits | GUILDS).reduce(|all, bits| all | bits),
             own: processes().filter(|(node, _)| *node == me).map(|(_, bits)| bits).collect(),
             is_first: processes().next().is_some_and(|(node, _)| node == me),
-            is_served: claims.total().is_some_and(|it| connected().count() == it.get() as usize),
-            app: state.identify_fields().and_then(|it| it.app()).map(str::to_owned),
+            is_served: claims
+                .total()
+                .is_some_and(|total| connected().count() == total.get() as usize),
+            app: state.identify_fields().and_then(|fields| fields.app()).map(str::to_owned),
             set: resharding.last,
             fate: match (resharding.pending(), &resharding.aborted) {
                 (Some((side, it)), _) if it.is_proven => SetFate::Accepted(side.config.intents),
@@ -117,7 +120,7 @@ impl Situation {
 
     /// Whether the cluster is set up as its first sessions should be.
     pub(super) fn fits_bot(&self) -> bool {
-        self.wanted.is_some_and(|it| it | QUIET == self.live) && self.higher_total.is_none()
+        self.wanted.is_some_and(|wanted| wanted | QUIET == self.live) && self.higher_total.is_none()
     }
 
     pub(super) const fn is_resharding(&self) -> bool {

@@ -197,7 +197,7 @@ fn a_new_cluster_has_at_least_the_shards_of_its_bot_if_discord_allows_that() {
     for (recommended, bot, expected) in
         [(1, 4, Some(4)), (4, 4, None), (6, 4, None), (16, 20, Some(32)), (1, 901, None)]
     {
-        let [recommended, bot] = [recommended, bot].map(|it| ShardTotal::new(it).unwrap());
+        let [recommended, bot] = [recommended, bot].map(|total| ShardTotal::new(total).unwrap());
         let limits = IdentifyLimits {
             max_concurrency: 16,
             total: 1_000,

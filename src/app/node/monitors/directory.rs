@@ -52,7 +52,7 @@ impl DirectoryWatch {
 
 /// Other errors of a disk may pass, and the store reports those that matter.
 fn is_lost(open: &File, path: &Path) -> bool {
-    let number = |it: &Metadata| (it.dev(), it.ino());
+    let number = |metadata: &Metadata| (metadata.dev(), metadata.ino());
     match fs::metadata(path) {
         Ok(found) => open.metadata().is_ok_and(|own| number(&own) != number(&found)),
         Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),

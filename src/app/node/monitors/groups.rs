@@ -56,12 +56,16 @@ pub(in crate::app::node) fn ask(
                 let others = peers.others(&states.borrow());
                 let said = join_all(others.iter().map(|node| peers.groups(*node))).await;
                 let said = others.into_iter().zip(said).chain([(me, Some(own.now()))]);
-                answers.extend(said.filter_map(|(node, it)| Some((node, (Instant::now(), it?)))));
+                answers.extend(
+                    said.filter_map(|(node, groups)| Some((node, (Instant::now(), groups?)))),
+                );
                 answers.retain(|_, (at, _)| at.elapsed() < KEPT_FOR);
             } else {
                 answers.clear();
             }
-            heard.send_replace(answers.iter().map(|(node, (_, it))| (*node, it.clone())).collect());
+            heard.send_replace(
+                answers.iter().map(|(node, (_, groups))| (*node, groups.clone())).collect(),
+            );
             beat.tick(ASK_EVERY).await;
         }
     };

@@ -81,18 +81,18 @@ impl PathMonitor {
                 self.paths.gateway.check();
                 self.paths.api.check();
             }
-            let is_outage = reports.values().all(|it| it.gateway == Reach::Lost);
+            let is_outage = reports.values().all(|report| report.gateway == Reach::Lost);
             self.paths.gateway.set_outage(is_outage);
             // Shards notice the end of an outage only at the gateway.
             self.paths
                 .api
-                .set_outage(is_outage && reports.values().all(|it| it.api == Reach::Lost));
+                .set_outage(is_outage && reports.values().all(|report| report.api == Reach::Lost));
             // 3. Tell the planner and the operator.
             let reach = self.gateway_reach(&reports, &mut losses);
             // Only an urgent loss wakes the leader's loop.
-            self.planner.send_if_modified(|it| {
-                *it = reach;
-                !it.urgent.is_empty()
+            self.planner.send_if_modified(|known| {
+                *known = reach;
+                !known.urgent.is_empty()
             });
             let problems = self.paths.problems(&self.raft.states().borrow());
             told = tell(&told, &problems);
@@ -105,7 +105,11 @@ impl PathMonitor {
         losses: &mut UrgentLosses,
     ) -> GatewayReach {
         let with = |reach| -> BTreeSet<_> {
-            reports.iter().filter(|(_, it)| it.gateway == reach).map(|(id, _)| *id).collect()
+            reports
+                .iter()
+                .filter(|(_, report)| report.gateway == reach)
+                .map(|(id, _)| *id)
+                .collect()
         };
         let (lost, confirmed) = (with(Reach::Lost), with(Reach::Confirmed));
         let (urgent, witnesses) = losses.observe(&self.paths.gateway_details(), Instant::now());
@@ -128,7 +132,7 @@ impl PathMonitor {
             .nodes()
             .iter()
             .filter(|(id, node)| **id != self.raft.id() && node.presence == NodePresence::Present);
-        others.map(|(id, _)| (*id, connected.get(id).map(|it| it.round_trip))).collect()
+        others.map(|(id, _)| (*id, connected.get(id).map(|peer| peer.round_trip))).collect()
     }
 
     /// Dropped packets look like a quiet bot, so silence is a reason to probe. A single node could not act on the
@@ -145,7 +149,8 @@ impl PathMonitor {
             }
             now.insert(id, (shard.received.sequence(), shard.received.heartbeats()));
         }
-        let has_traffic = now.iter().any(|(id, now)| before.get(id).is_some_and(|it| now > it));
+        let has_traffic =
+            now.iter().any(|(id, now)| before.get(id).is_some_and(|earlier| now > earlier));
         self.paths.gateway.set_urgent(!has_traffic && alarm == Some(ConnectionAlarm::Broken));
         if !is_connected {
             self.paths.gateway.note_disconnected();

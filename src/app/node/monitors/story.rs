@@ -32,7 +32,7 @@ pub(in crate::app::node) async fn record_timeline(
         let timeline_entries = observe(&mut narrator, &mut states);
         if raft.is_leader() {
             // The code that starts and stops copies logs that itself.
-            timeline_entries.iter().filter(|it| !it.kind.is_of_a_copy()).for_each(log);
+            timeline_entries.iter().filter(|entry| !entry.kind.is_of_a_copy()).for_each(log);
         }
         timeline.push(timeline_entries, UnixMillis::now());
     }

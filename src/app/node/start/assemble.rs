@@ -321,7 +321,8 @@ impl Parts {
                 self.endpoints.copy_signs.clone(),
                 registry.clone(),
                 // `apolo dev` sets the flag by itself.
-                discord.renews_sessions() && !self.config.token.iter().any(|it| it.is_simulated()),
+                discord.renews_sessions()
+                    && !self.config.token.iter().any(|token| token.is_simulated()),
             ),
             core: NodeCore {
                 raft: member.raft.clone(),
@@ -338,8 +339,12 @@ impl Parts {
             resharder: resharder.clone(),
             output: self.endpoints.output.clone(),
             gateway: OwnGateway {
-                address: self.endpoints.gateway.as_ref().map(|it| it.address),
-                last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
+                address: self.endpoints.gateway.as_ref().map(|endpoint| endpoint.address),
+                last_refusal: self
+                    .endpoints
+                    .gateway
+                    .as_ref()
+                    .map(|endpoint| endpoint.server.last_refusal()),
                 backlogs: links.backlogs(),
                 connections: self.endpoints.supervised.clone(),
                 host: OwnHost::new(member.me, &self.config),
@@ -443,7 +448,7 @@ impl Parts {
             shard_timeout: self.config.shard_timeout,
             token,
             backlogs: links.backlogs(),
-            may_start: links.intents.as_ref().map(|it| it.may_start.clone()),
+            may_start: links.intents.as_ref().map(|intents| intents.may_start.clone()),
             learns_intents: self.config.takes_bots_intents,
         };
         Agent::new(member.raft.clone(), options)

@@ -76,7 +76,7 @@ impl Parts {
             has_spares: self.config.spares,
             presence: self.config.presence.as_ref().and_then(presence::json),
             machine: host_name(),
-            verdicts: intents.map(|it| it.verdicts),
+            verdicts: intents.map(|intents| intents.verdicts),
         };
         self.endpoints.open(gateway);
     }

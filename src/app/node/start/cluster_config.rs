@@ -181,8 +181,9 @@ pub(super) fn without_outdated(wanted: WantedConfig, state: &State) -> WantedCon
         return wanted;
     }
     let Some(fixed) = state.cluster_config() else { return wanted };
-    let had_total = former.iter().any(|it| Some(it.total) == wanted.total);
-    let had_intents = !wanted.keeps_intents && former.iter().any(|it| it.intents == wanted.intents);
+    let had_total = former.iter().any(|config| Some(config.total) == wanted.total);
+    let had_intents =
+        !wanted.keeps_intents && former.iter().any(|config| config.intents == wanted.intents);
     WantedConfig {
         total: if had_total { Some(fixed.total) } else { wanted.total },
         intents: if had_intents { fixed.intents } else { wanted.intents },

@@ -420,7 +420,7 @@ fn ends_the_start(error: &NodeError, state: &State, knows_its_bot: bool) -> bool
 }
 
 fn is_token_halted(state: &State) -> bool {
-    state.ledger().halted().is_some_and(|it| FatalClose(it.code) == FatalClose(4004))
+    state.ledger().halted().is_some_and(|halt| FatalClose(halt.code) == FatalClose(4004))
 }
 
 /// Returns an error if there are not enough identifies today for all shards of this configuration.

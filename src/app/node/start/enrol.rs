@@ -57,7 +57,7 @@ impl NodeEntry {
         let invited = async {
             let token = token.ok_or(None)?;
             let enrolled = self.enrol(*token, identity, watch::Sender::new(None)).await;
-            enrolled.map(|it| it.kept).map_err(Some)
+            enrolled.map(|enrolment| enrolment.kept).map_err(Some)
         };
         let refused = |reason: String, of_token: Option<NodeError>| {
             let problem = format!(
@@ -69,10 +69,10 @@ impl NodeEntry {
             match select(pin!(renewal.run(&self.waiting)), pin!(invited)).await {
                 Either::Left((Ok(kept), _)) | Either::Right((Ok(kept), _)) => Ok(kept),
                 Either::Left((Err(reason), invited)) => {
-                    invited.await.map_err(|it| refused(reason, it))
+                    invited.await.map_err(|error| refused(reason, error))
                 }
                 Either::Right((Err(error), renewal)) => {
-                    renewal.await.map_err(|it| refused(it, error))
+                    renewal.await.map_err(|reason| refused(reason, error))
                 }
             }
         };

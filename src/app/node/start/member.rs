@@ -98,7 +98,7 @@ impl ClusterMember {
     /// Asks to be admitted, for as long as that is necessary. It never ends.
     async fn ask_admission(&self) {
         // Only connected members, because a request to one that is gone takes seconds to fail.
-        let connected = || self.transport.connected().iter().map(|it| it.node).collect();
+        let connected = || self.transport.connected().iter().map(|peer| peer.node).collect();
         self.raft.seek_admission(connected).await;
         std::future::pending().await
     }

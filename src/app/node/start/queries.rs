@@ -40,7 +40,7 @@ impl Queries {
         let (shards, paths) = (registry.clone(), Arc::downgrade(&parts.endpoints.rest.paths));
         let copies = move |shard| {
             let is_cut_off =
-                paths.upgrade().is_some_and(|it| it.get().is_some_and(has_lost_gateway));
+                paths.upgrade().is_some_and(|paths| paths.get().is_some_and(has_lost_gateway));
             Some((shards.guilds(shard)?, shards.is_connected(shard) && !is_cut_off))
         };
         Self {

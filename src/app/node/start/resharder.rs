@@ -24,7 +24,7 @@ pub(super) fn start(
 ) -> ReshardAdmin {
     let (copies, space) = (Guilds::folder_in(&parts.config.data_dir), member.space.clone());
     let facts = Arc::new(move || NodeFacts {
-        free_bytes: space.borrow().map(|it| it.free_bytes),
+        free_bytes: space.borrow().map(|space| space.free_bytes),
         copy_bytes: bytes_in(&copies),
         renews_sessions,
         ..NodeFacts::default()
@@ -48,7 +48,7 @@ fn objection(parts: &Parts) -> impl Fn() -> Option<&'static str> + Send + Sync +
     move || match &consumers {
         _ if !is_on => Some("was started with --auto-reshard off"),
         None => Some("runs a bot in Rust, which sees the shards' numbers"),
-        Some(consumers) if consumers.groups().iter().any(|it| it.consumers > 0) => {
+        Some(consumers) if consumers.groups().iter().any(|group| group.consumers > 0) => {
             Some("has a program on the WebSocket API, which sees the shards' numbers")
         }
         // Last, because a change of the intents alone ignores it.

@@ -88,7 +88,7 @@ pub(in crate::app::node) async fn start(
         consumers,
     };
     let mut node = Box::pin(parts.assemble(member, discord, &told)).await?;
-    node.history = history.map(|it| it.keep(node.stop.rest.clone()));
+    node.history = history.map(|history| history.keep(node.stop.rest.clone()));
     Ok(node)
 }
 
@@ -113,7 +113,10 @@ impl Ports {
             }
             None => Endpoints::for_rest(rest_listener.take(), config)?,
         };
-        default_ports::choose_quic_port(config, endpoints.gateway.as_ref().map(|it| it.address));
+        default_ports::choose_quic_port(
+            config,
+            endpoints.gateway.as_ref().map(|endpoint| endpoint.address),
+        );
         Ok(Self { listener, http_addr, endpoints })
     }
 }

@@ -196,7 +196,7 @@ impl Node {
         // 3. Stop the leader's loop and the background tasks, once no other stopping node needs them.
         together::wait_for_others(&self.member).await;
         self.stop.rest.cancel();
-        let saved = OptionFuture::from(self.history.map(|it| timeout(FILES_WITHIN, it)));
+        let saved = OptionFuture::from(self.history.map(|history| timeout(FILES_WITHIN, history)));
         let _ = tokio::join!(self.control, self.discord, self.upkeep, self.permits, saved);
         // 4. Hand over the leadership, then stop HTTP, Raft and the store.
         self.member.hand_leadership_over().await;

@@ -20,7 +20,7 @@ pub(super) async fn wait_for_others(ClusterMember { raft, transport, .. }: &Clus
     let is_needed = || {
         let (peers, states) = (transport.connected(), raft.states());
         raft.reaches_quorum()
-            && peers.iter().any(|it| is_stopping_shards(&states.borrow(), it.node))
+            && peers.iter().any(|peer| is_stopping_shards(&states.borrow(), peer.node))
     };
     let stopped = async {
         while is_needed() {
@@ -38,6 +38,6 @@ fn is_stopping_shards(state: &State, node: NodeId) -> bool {
         let health = shard.health();
         health.last_check.is_some() && health.status != ShardStatus::Disconnected
     };
-    state.nodes().get(&node).is_some_and(|it| matches!(it.drain, Drain::Stopping { .. }))
+    state.nodes().get(&node).is_some_and(|node| matches!(node.drain, Drain::Stopping { .. }))
         && state.shards().values().any(|shard| shard.is_owned_by(node) && runs(shard))
 }

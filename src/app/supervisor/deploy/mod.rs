@@ -249,7 +249,7 @@ impl Supervisor {
     pub(super) async fn check_lost_port(&self) {
         let Some(port) = self.code.borrow().lost_port else { return };
         if self.listening_ports(None).await.contains(&port) {
-            self.code.send_modify(|it| it.lost_port = None);
+            self.code.send_modify(|code| code.lost_port = None);
         }
     }
 }

@@ -138,7 +138,7 @@ async fn reach(
     let reached = async {
         while !goal(&new.claims) {
             let before = new.claims.connected();
-            new.until(|it| goal(it) || it.connections() != before.len())
+            new.until(|claims| goal(claims) || claims.connections() != before.len())
                 .await
                 .map_err(DeployError::Ended)?;
             // A manager would start its child again and again.
@@ -168,7 +168,7 @@ async fn goes_on(new: &mut StartedProcess, earlier: &[ShardSession]) -> Result<b
         return Ok(new.claims.has_replaced(earlier));
     }
     new.claims.allow_takeovers().await;
-    let next = timeout(NEXT_LOGIN_WITHIN, new.until(|it| it.start.has_client())).await;
+    let next = timeout(NEXT_LOGIN_WITHIN, new.until(|claims| claims.start.has_client())).await;
     next.map_or(Ok(false), |logged_in| logged_in.map(|()| true))
 }
 
@@ -180,15 +180,15 @@ pub(in crate::app::supervisor) async fn pass_trial(
     if was_ready {
         new.ready_after.get_or_insert_with(|| new.started_at.elapsed());
     }
-    let is_gone = |it: &ProcessClaims| was_ready && !it.is_ready();
+    let is_gone = |claims: &ProcessClaims| was_ready && !claims.is_ready();
     if let Ok(ended) = timeout(TRIAL, new.until(is_gone)).await {
         return Err(ended.map_or_else(DeployError::EndedOnTrial, |()| DeployError::Disconnected));
     }
     // A process whose event loop is blocked keeps its connection.
     let has_answered = new.claims.ask_for_pongs();
-    let is_over = |it: &ProcessClaims| {
-        has_answered() && !it.start.has_untried_client(TRIAL, Instant::now())
-            || is_gone(it)
+    let is_over = |claims: &ProcessClaims| {
+        has_answered() && !claims.start.has_untried_client(TRIAL, Instant::now())
+            || is_gone(claims)
             || is_planted(PlantedFault::UnansweredTrial)
     };
     let over = timeout(READY_WITHIN, new.until(is_over)).await;

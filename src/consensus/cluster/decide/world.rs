@@ -235,7 +235,7 @@ proptest! {
         steps in prop::collection::vec(step(), 0..200),
     ) {
         // Without their own addresses, the nodes have exactly one silent address each, as with them and without node 4.
-        let list = |node| (1..=4).filter(|it| lists_itself || *it != node).collect();
+        let list = |node| (1..=4).filter(|other| lists_itself || *other != node).collect();
         let mut world = world(3, &[1, 2, 3].map(list));
         world.is_behind_routers = true;
 

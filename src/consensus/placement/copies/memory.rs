@@ -92,7 +92,7 @@ impl HostMemory {
     /// The longest of the bot shards' last starts.
     #[must_use]
     pub fn last_start(&self) -> Option<Duration> {
-        self.histories.values().filter_map(|it| it.last_start).max()
+        self.histories.values().filter_map(|history| history.last_start).max()
     }
 
     /// Looks at the state. `now` counts from any fixed moment.
@@ -114,7 +114,8 @@ impl HostMemory {
         self.note_failed_trials(state.copies());
         self.observe_copies(state, passed);
         // A restart may have mended the host.
-        self.failed.retain(|(id, _), it| now < it.last_seen + AVOIDED_FOR && state.is_host(*id));
+        self.failed
+            .retain(|(id, _), failure| now < failure.last_seen + AVOIDED_FOR && state.is_host(*id));
         self.follow_recovery(state);
     }
 
@@ -133,8 +134,9 @@ impl HostMemory {
     fn note_failed_trials(&mut self, copies: &Arc<Copies>) {
         let before = std::mem::replace(&mut self.seen, Arc::clone(copies));
         for (id, copy) in before.placed.iter().filter(|(id, _)| !copies.placed.contains_key(id)) {
-            let predecessor = before.predecessor(*id).and_then(|it| copies.placed.get(&it));
-            let is_given_up = predecessor.is_some_and(|it| !it.is_stopping);
+            let predecessor =
+                before.predecessor(*id).and_then(|predecessor| copies.placed.get(&predecessor));
+            let is_given_up = predecessor.is_some_and(|copy| !copy.is_stopping);
             if is_given_up && !copy.is_stopping && copy.reason != StartReason::Trial {
                 let failure = Failure { began: self.now, last_seen: self.now };
                 self.failed.insert((copy.node, copy.bot_shard), failure);
@@ -149,15 +151,15 @@ impl HostMemory {
         let (copies, deploying) = (state.copies(), state.copies().deploying());
         self.copies.retain(|id, _| copies.placed.contains_key(id));
         self.well_at.retain(|id, _| copies.placed.contains_key(id));
-        self.histories.retain(|shard, _| shard.map(|it| it.total) == copies.bot_shards);
-        self.has_been_ready |= copies.placed.values().any(|it| it.report.is_ready);
+        self.histories.retain(|shard, _| shard.map(|shard| shard.total) == copies.bot_shards);
+        self.has_been_ready |= copies.placed.values().any(|copy| copy.report.is_ready);
         // A bot on the WebSocket API never has a claim, so it never counts as ready.
         let can_be_ready = (self.has_been_ready || self.news.last_start.is_some())
             && state.claims().total().is_some();
         let trial = copies
             .placed
             .iter()
-            .rfind(|(_, it)| it.reason == StartReason::Trial && !state.has_passed(it.node))
+            .rfind(|(_, copy)| copy.reason == StartReason::Trial && !state.has_passed(copy.node))
             .map(|(id, _)| *id);
         for (&id, copy) in &copies.placed {
             let (offer, place) = (state.offer_of(copy.node), (copy.node, copy.bot_shard));
@@ -168,13 +170,13 @@ impl HostMemory {
             let awaits_discord = self.news.await_discord.contains(&copy.node);
             let signs = CopySigns {
                 node: copy.node,
-                process: (offer.map(|it| it.boot), copy.report.restarts, deploy),
+                process: (offer.map(|offer| offer.boot), copy.report.restarts, deploy),
                 is_ready: copy.report.is_ready,
                 ends_in_a_row: copy.report.ends_since_ready,
                 sessions: digest(claims_of(state, copy)),
                 unready: claims_of(state, copy)
-                    .find(|it| !it.is_resumable)
-                    .map(|it| (it.process.bot_shard.index, digest([it]))),
+                    .find(|claim| !claim.is_resumable)
+                    .map(|claim| (claim.process.bot_shard.index, digest([claim]))),
                 is_kept_waiting: !copy.report.is_ready
                     && (awaits_discord || is_kept_waiting(state, copy)),
                 has_repeats: self.news.have_repeats.contains(&copy.node),
@@ -189,7 +191,7 @@ impl HostMemory {
             let first = || CopyProgress::new(signs, history, self.failed.contains_key(&place));
             let progress = self.copies.entry(id).or_insert_with(first);
             // After a failed trial, the old process identifies again.
-            let may_return = state.is_displaced(copy) || trial.is_some_and(|it| it > id);
+            let may_return = state.is_displaced(copy) || trial.is_some_and(|trial| trial > id);
             // The news do not show where one replacement ends and the next begins.
             if !state.is_host(copy.node) || may_return || is_replaced {
                 progress.forget_sessions();
@@ -210,7 +212,7 @@ impl HostMemory {
     }
 
     pub(super) fn verdict(&self, id: CopyId) -> Verdict {
-        self.copies.get(&id).map_or(Verdict::Keep, |it| it.verdict)
+        self.copies.get(&id).map_or(Verdict::Keep, |progress| progress.verdict)
     }
 
     /// Whether any host replaces a process on request.
@@ -244,7 +246,7 @@ impl HostMemory {
 
     /// When the bot shard's trouble on this host began, which may be long before it was found.
     pub(super) fn failed_at(&self, node: NodeId, bot_shard: Option<BotShard>) -> Option<Duration> {
-        self.failed.get(&(node, bot_shard)).map(|it| it.began)
+        self.failed.get(&(node, bot_shard)).map(|failure| failure.began)
     }
 
     /// Whether the host has been well for long enough that a healthy copy may move there.
@@ -255,13 +257,13 @@ impl HostMemory {
 }
 
 fn claims_of<'a>(state: &'a State, copy: &'a BotCopy) -> impl Iterator<Item = &'a Claim> {
-    let there = state.claims().granted().filter(|it| it.node == copy.node);
-    there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| &**it)
+    let there = state.claims().granted().filter(|claim| claim.node == copy.node);
+    there.filter(|claim| copy.overlaps(Some(claim.process.bot_shard))).map(|claim| &**claim)
 }
 
 /// A digest of the sessions that have these claims.
 fn digest<'a>(claims: impl IntoIterator<Item = &'a Claim>) -> u64 {
-    let bytes = claims.into_iter().flat_map(|it| it.process.session.0.bytes());
+    let bytes = claims.into_iter().flat_map(|claim| claim.process.session.0.bytes());
     bytes.fold(0_u64, |digest, byte| digest.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }
 
@@ -271,8 +273,12 @@ fn is_kept_waiting(state: &State, copy: &BotCopy) -> bool {
     let mut loading = state
         .claims()
         .granted()
-        .filter(|it| it.status == ClaimStatus::Connected && !it.is_resumable);
+        .filter(|claim| claim.status == ClaimStatus::Connected && !claim.is_resumable);
     !state.is_host(copy.node)
-        || loading.any(|it| is_own(it.node, it.process.bot_shard))
-        || state.claims().waiting().iter().any(|it| is_own(it.node, it.process.bot_shard))
+        || loading.any(|claim| is_own(claim.node, claim.process.bot_shard))
+        || state
+            .claims()
+            .waiting()
+            .iter()
+            .any(|waiter| is_own(waiter.node, waiter.process.bot_shard))
 }

@@ -75,7 +75,7 @@ struct CopyPlan<'a> {
 
 impl<'a> CopyPlan<'a> {
     fn new(state: &'a State, memory: &'a HostMemory) -> Self {
-        let running = state.copies().wanted().map(|it| (it, Vec::new())).collect();
+        let running = state.copies().wanted().map(|bot_shard| (bot_shard, Vec::new())).collect();
         let load = state.staying_hosts().map(|(id, _)| (id, 0)).collect();
         let homes = state.copies().wanted().zip(state.homes().into_owned()).collect();
         let mut plan = Self { state, memory, running, load, homes };
@@ -122,13 +122,14 @@ impl<'a> CopyPlan<'a> {
         let steps = running.filter_map(|(bot_shard, copies)| match copies[..] {
             [] => self.start_missing(bot_shard),
             [only] => self.move_away(only),
-            [old, .., new] => self.end_move(old, new).map(|it| self.stop(it)),
+            [old, .., new] => self.end_move(old, new).map(|copy| self.stop(copy)),
         });
         steps.collect()
     }
 
     fn start_missing(&mut self, bot_shard: Option<BotShard>) -> Option<CopyStep> {
-        let must_wait = self.all().any(|(_, it)| it.overlaps(bot_shard) && self.stops_first(it));
+        let must_wait =
+            self.all().any(|(_, copy)| copy.overlaps(bot_shard) && self.stops_first(copy));
         if must_wait {
             return None;
         }
@@ -211,7 +212,7 @@ impl<'a> CopyPlan<'a> {
         } else if self.has_claim(old) || self.state.is_displaced(old) {
             // The old copy may have ended or hung while its node was lost.
             let is_back = old.report.is_ready && !self.memory.has_just_returned(old.node);
-            let is_connected = self.claims_of(old).any(|it| it == ClaimStatus::Connected);
+            let is_connected = self.claims_of(old).any(|status| status == ClaimStatus::Connected);
             let is_needless = new.reason == StartReason::Loss && !self.asks_for_claim(new);
             (is_needless && is_back && is_connected).then_some(new_id)
         } else {
@@ -337,19 +338,19 @@ impl<'a> CopyPlan<'a> {
     }
 
     fn has_claim(&self, copy: &BotCopy) -> bool {
-        self.claims_of(copy).any(|it| it != ClaimStatus::Lost)
+        self.claims_of(copy).any(|status| status != ClaimStatus::Lost)
     }
 
     /// The old process then hands over. If its successor were stopped, it would have to load its guilds again.
     fn asks_for_claim(&self, copy: &BotCopy) -> bool {
         let claims = self.state.claims();
-        let there = claims.waiting().iter().filter(|it| it.node == copy.node);
-        let mut own = there.filter(|it| copy.overlaps(Some(it.process.bot_shard)));
-        own.any(|it| claims.request_of(it) == ClaimRequest::Takeover)
+        let there = claims.waiting().iter().filter(|waiter| waiter.node == copy.node);
+        let mut own = there.filter(|waiter| copy.overlaps(Some(waiter.process.bot_shard)));
+        own.any(|waiter| claims.request_of(waiter) == ClaimRequest::Takeover)
     }
 
     fn claims_of(&self, copy: &BotCopy) -> impl Iterator<Item = ClaimStatus> {
         let there = self.state.claims().granted().filter(|claim| claim.node == copy.node);
-        there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| it.status)
+        there.filter(|claim| copy.overlaps(Some(claim.process.bot_shard))).map(|claim| claim.status)
     }
 }

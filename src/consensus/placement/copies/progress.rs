@@ -114,7 +114,9 @@ enum Phase {
 impl StartHistory {
     fn deadline(&self, stops_first: bool) -> Duration {
         let unknown = if stops_first { PATIENCE } else { STARTS_WITHIN };
-        let first = self.last_start.map_or(unknown, |it| STARTS_WITHIN.max(SLOWER_MAX * it));
+        let first = self
+            .last_start
+            .map_or(unknown, |last_start| STARTS_WITHIN.max(SLOWER_MAX * last_start));
         first.saturating_mul(2_u32.saturating_pow(self.misses))
     }
 }
@@ -184,7 +186,8 @@ impl CopyProgress {
                 }
                 history.misses = 0;
                 let before = self.sessions.replace(signs.sessions);
-                self.children_ended += u32::from(before.is_some_and(|it| it != signs.sessions));
+                self.children_ended +=
+                    u32::from(before.is_some_and(|sessions| sessions != signs.sessions));
                 self.enter(Phase::Ready);
             }
             (_, false) if signs.is_kept_waiting => {}

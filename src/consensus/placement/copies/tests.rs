@@ -37,8 +37,8 @@ impl Rig {
                 return copies
                     .placed
                     .values()
-                    .filter(|it| !it.is_stopping)
-                    .map(|it| it.node.0)
+                    .filter(|copy| !copy.is_stopping)
+                    .map(|copy| copy.node.0)
                     .collect();
             }
             self.hosts.change(CopyCommand::Plan(copies.revision, steps));
@@ -65,7 +65,8 @@ impl Rig {
     }
 
     fn take_claim(&mut self, node: NodeId, bot_shard: BotShard) {
-        let old: Vec<_> = self.hosts.0.claims().rivals(bot_shard).map(|it| it.ticket).collect();
+        let old: Vec<_> =
+            self.hosts.0.claims().rivals(bot_shard).map(|claim| claim.ticket).collect();
         self.hosts.identify(node, bot_shard);
         for ticket in old {
             self.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::HandOver)));
@@ -111,7 +112,8 @@ impl Rig {
         let restarts = copy.report.restarts + u32::from(!is_ready);
         let report = CopyReport { is_ready, restarts, ..CopyReport::default() };
         self.hosts.change(CopyCommand::Report(*id, report));
-        for ticket in self.hosts.0.claims().granted().map(|it| it.ticket).collect::<Vec<_>>() {
+        for ticket in self.hosts.0.claims().granted().map(|claim| claim.ticket).collect::<Vec<_>>()
+        {
             self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
         }
     }
@@ -540,7 +542,7 @@ proptest! {
         let nodes = rig.settle();
         let running = CopyPlan::new(&rig.hosts.0, &rig.memory).running;
         prop_assert!(running.values().all(|copies| copies.len() == 1));
-        let loads = [1, 2, 3].map(|node| nodes.iter().filter(|it| **it == node).count());
+        let loads = [1, 2, 3].map(|node| nodes.iter().filter(|other| **other == node).count());
         prop_assert!(loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1);
     }
 }

@@ -3,7 +3,8 @@
 use super::*;
 
 fn seen(lost: &[u64], confirmed: &[u64]) -> LeaderObservations {
-    let [lost, confirmed] = [lost, confirmed].map(|it| it.iter().copied().map(NodeId).collect());
+    let [lost, confirmed] =
+        [lost, confirmed].map(|nodes| nodes.iter().copied().map(NodeId).collect());
     LeaderObservations {
         reach: GatewayReach { lost, confirmed, ..GatewayReach::default() },
         ..calm()

@@ -94,7 +94,8 @@ impl RaftServer {
                 };
                 // Requests that the leader has given up must not use up the streams while the disk stalls.
                 let done = timeout(within, appended).await.map_err(|error| failed(&error))?;
-                done.map(|it| RaftReply::Append(it.into())).map_err(|error| failed(&error))
+                done.map(|response| RaftReply::Append(response.into()))
+                    .map_err(|error| failed(&error))
             }
             RaftRequest::Vote(_) | RaftRequest::PreVote(_)
                 if let Some(index) = self.stranger(node) =>

@@ -50,7 +50,7 @@ async fn the_others_elect_a_leader_that_lacks_nothing() {
     cluster.start(dead).await;
     let back = cluster.handle(dead.0);
     until("the dead one has caught up", || {
-        back.states().borrow().nodes().get(&NodeId(9)).is_some_and(|it| it.boot == BootEpoch(2))
+        back.states().borrow().nodes().get(&NodeId(9)).is_some_and(|node| node.boot == BootEpoch(2))
     })
     .await;
 }
@@ -246,7 +246,7 @@ async fn a_node_whose_admission_the_next_leader_lacks_asks_again() {
     let mut cluster = Cluster::formed(4, 3).await;
     let (first, joiner) = (cluster.leader().await, cluster.handle(4));
     let (old, voters) = (first.id(), [1, 2, 3].map(NodeId));
-    for other in voters.into_iter().filter(|it| *it != old) {
+    for other in voters.into_iter().filter(|voter| *voter != old) {
         cluster.network.partition(address(old), address(other));
     }
     tokio::spawn(async move { first.add_learner(NodeId(4)).await });
@@ -257,7 +257,7 @@ async fn a_node_whose_admission_the_next_leader_lacks_asks_again() {
     second.add_learner(NodeId(5)).await.unwrap();
     until("it hears of that", || *joiner.removed().borrow() > joiner.members().borrow().index())
         .await;
-    let connected = || voters.into_iter().filter(|it| *it != old).collect();
+    let connected = || voters.into_iter().filter(|voter| *voter != old).collect();
 
     tokio::select! {
         biased;

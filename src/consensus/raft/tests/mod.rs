@@ -233,8 +233,8 @@ async fn a_snapshot_takes_the_purged_logs_place() {
     };
     for batch in 0..20 {
         let proposals = (1..=10).map(|boot| first.propose(long(batch * 10 + boot)));
-        futures_util::future::join_all(proposals).await.into_iter().for_each(|it| {
-            it.unwrap();
+        futures_util::future::join_all(proposals).await.into_iter().for_each(|result| {
+            result.unwrap();
         });
     }
     let snapshotted = first.raft().wait(Some(PATIENCE));

@@ -79,19 +79,19 @@ impl Claims {
         self.waiting.retain(|other| other.ticket != ticket);
         let follows_loss = self.rivals(bot_shard).any(|claim| claim.status == ClaimStatus::Lost);
         if let Some(former) =
-            self.total.replace(bot_shard.total).filter(|it| *it != bot_shard.total)
+            self.total.replace(bot_shard.total).filter(|former| *former != bot_shard.total)
         {
             self.granted.clear();
-            let is_displaced = |it: &Arc<Waiter>| {
-                it.request == ClaimRequest::Fallback && it.process.bot_shard.total == former
+            let is_displaced = |waiter: &Arc<Waiter>| {
+                waiter.request == ClaimRequest::Fallback && waiter.process.bot_shard.total == former
             };
             if self.waiting.iter().any(is_displaced) {
                 self.pauses.insert(TakeoverPause::FormerTotal(former));
             }
         }
         let before = self.granted.remove(&bot_shard.index);
-        let own =
-            before.filter(|it| matches!(request, ClaimRequest::Resume(_)) || it.is_of(&process));
+        let own = before
+            .filter(|claim| matches!(request, ClaimRequest::Resume(_)) || claim.is_of(&process));
         let origin = match (request, &own) {
             (ClaimRequest::Resume(_), _) => ClaimOrigin::Resumed,
             (ClaimRequest::Fallback, _) => {

@@ -149,7 +149,9 @@ impl Claims {
     pub fn demand(&self, claim: &Claim) -> Option<Demand> {
         let mut demand = None;
         let rivals = self.waiting.iter();
-        for waiter in rivals.filter(|it| it.process.bot_shard.excludes(claim.process.bot_shard)) {
+        for waiter in
+            rivals.filter(|waiter| waiter.process.bot_shard.excludes(claim.process.bot_shard))
+        {
             demand = match (self.request_of(waiter), demand) {
                 (ClaimRequest::Resume(sequence), _) => return Some(Demand::Resume(sequence)),
                 (ClaimRequest::Takeover, _) => Some(Demand::Takeover),
@@ -177,7 +179,7 @@ impl Claims {
 
     fn wait(&mut self, waiter: Waiter) -> Outcome {
         self.total.get_or_insert(waiter.process.bot_shard.total);
-        if let Some(known) = self.waiting.iter_mut().find(|it| it.ticket == waiter.ticket) {
+        if let Some(known) = self.waiting.iter_mut().find(|known| known.ticket == waiter.ticket) {
             *known = Arc::new(waiter);
         } else if self.waiting.len() >= WAITING_MAX {
             return Outcome::Refused(CommandRefusal::WaitingMany(WAITING_MAX));
@@ -199,23 +201,27 @@ impl Claims {
         }
         let is_it = |process: &BotProcess| process.session == *session;
         // An earlier connection of the process may still seem to wait.
-        if let Some(earlier) = self.waiting.iter().find(|it| is_it(&it.process)) {
+        if let Some(earlier) = self.waiting.iter().find(|waiter| is_it(&waiter.process)) {
             self.end(earlier.ticket);
         }
-        let (process, request) = if let Some(claim) = self.granted().find(|it| is_it(&it.process)) {
-            (claim.process.clone(), ClaimRequest::Resume(sequence))
-        } else if let Some(at) = self.displaced.iter().position(|it| is_it(it))
-            && let Some(process) = self.displaced.remove(at)
-        {
-            (Arc::unwrap_or_clone(process), ClaimRequest::Fallback)
-        } else {
-            return Outcome::Stale;
-        };
+        let (process, request) =
+            if let Some(claim) = self.granted().find(|claim| is_it(&claim.process)) {
+                (claim.process.clone(), ClaimRequest::Resume(sequence))
+            } else if let Some(at) = self.displaced.iter().position(|process| is_it(process))
+                && let Some(process) = self.displaced.remove(at)
+            {
+                (Arc::unwrap_or_clone(process), ClaimRequest::Fallback)
+            } else {
+                return Outcome::Stale;
+            };
         self.wait(Waiter { ticket, node, process, request })
     }
 
     fn change(&mut self, ticket: Ticket, change: ClaimChange) -> Outcome {
-        let claim = self.granted.values_mut().find(|it| it.ticket == ticket && it.is_at_its_node());
+        let claim = self
+            .granted
+            .values_mut()
+            .find(|claim| claim.ticket == ticket && claim.is_at_its_node());
         let Some(claim) = claim.map(Arc::make_mut) else { return Outcome::Stale };
         match change {
             ClaimChange::Resumable => claim.is_resumable = true,
@@ -332,7 +338,8 @@ impl State {
         let epoch = Epoch { generation: self.generation, index: self.applied };
         let claims = self.claims_mut();
         claims.end_waits(|waiter| waiter.node == node);
-        for claim in claims.granted.values_mut().filter(|it| it.node == node && it.is_at_its_node())
+        for claim in
+            claims.granted.values_mut().filter(|claim| claim.node == node && claim.is_at_its_node())
         {
             Arc::make_mut(claim).status = ClaimStatus::Lost;
         }
@@ -342,9 +349,11 @@ impl State {
     /// A lost node is back, and has the claims again that no process has taken since. It knows exactly what it has
     /// written to their processes, and ends the claims whose connections it no longer has.
     pub(super) fn return_connections(&mut self, node: NodeId) {
-        let returns = |it: &Claim| it.node == node && it.status == ClaimStatus::Lost;
-        if !earlier::keeps_claims_lost(self.format) && self.claims.granted().any(|it| returns(it)) {
-            for claim in self.claims_mut().granted.values_mut().filter(|it| returns(it)) {
+        let returns = |claim: &Claim| claim.node == node && claim.status == ClaimStatus::Lost;
+        if !earlier::keeps_claims_lost(self.format)
+            && self.claims.granted().any(|claim| returns(claim))
+        {
+            for claim in self.claims_mut().granted.values_mut().filter(|claim| returns(claim)) {
                 Arc::make_mut(claim).status = ClaimStatus::Connected;
             }
         }
@@ -365,13 +374,13 @@ impl State {
 
     fn is_running(&self, node: NodeId, boot: BootEpoch) -> bool {
         let known = self.nodes.get(&node);
-        known.is_some_and(|it| (it.boot, it.presence) == (boot, NodePresence::Present))
+        known.is_some_and(|node| (node.boot, node.presence) == (boot, NodePresence::Present))
     }
 
     fn note_backlogs(&mut self, notes: Vec<(ShardId, Epoch, Option<BacklogNote>)>) -> Outcome {
         let mut outcome = Outcome::Applied;
         for (shard, epoch, note) in notes {
-            if self.shards.get(&shard).and_then(|it| it.epoch()) != Some(epoch) {
+            if self.shards.get(&shard).and_then(|shard| shard.epoch()) != Some(epoch) {
                 outcome = Outcome::Stale;
             } else if let Some(note) = note {
                 self.backlog_notes.insert(shard, note);

@@ -248,7 +248,7 @@ proptest! {
                 let now = claims.of(claim.process.bot_shard).map(|now| now.epoch);
                 prop_assert!(has_let_go || now == Some(claim.epoch));
             }
-            prop_assert!(claims.granted().all(|it| Some(it.process.bot_shard.total) == claims.total()));
+            prop_assert!(claims.granted().all(|claim| Some(claim.process.bot_shard.total) == claims.total()));
         }
     }
 }

@@ -91,7 +91,7 @@ impl BotCopy {
     /// The `--bot-shards` that it was started for.
     #[must_use]
     pub fn total(&self) -> Option<ShardTotal> {
-        self.bot_shard.map(|it| it.total)
+        self.bot_shard.map(|bot_shard| bot_shard.total)
     }
 
     /// Whether it may have guilds of this bot shard.

@@ -51,7 +51,7 @@ impl State {
         findings: HostFindings,
     ) -> Outcome {
         if earlier::lacks_findings(self.format)
-            || self.nodes.get(&node).is_none_or(|it| it.boot != boot)
+            || self.nodes.get(&node).is_none_or(|node| node.boot != boot)
         {
             return Outcome::Stale;
         }

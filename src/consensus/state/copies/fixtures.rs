@@ -37,7 +37,7 @@ impl Hosts {
     }
 
     pub fn boot(&mut self, node: u64) {
-        let boot = BootEpoch(self.0.life(NodeId(node)).map_or(1, |it| it.boot.0 + 1));
+        let boot = BootEpoch(self.0.life(NodeId(node)).map_or(1, |life| life.boot.0 + 1));
         self.apply(Command::StartNode { node: NodeId(node), name: format!("node-{node}"), boot });
     }
 
@@ -109,7 +109,7 @@ impl Hosts {
 
     /// Starts all copies on this node.
     pub fn start_on(&mut self, node: u64) -> Vec<CopyId> {
-        let start = |it| CopyStep::Start(NodeId(node), it, StartReason::Missing);
+        let start = |bot_shard| CopyStep::Start(NodeId(node), bot_shard, StartReason::Missing);
         let steps = self.0.copies().wanted().map(start).collect();
         self.change(CopyCommand::Plan(self.0.copies().revision, steps));
         self.0.copies().placed.keys().copied().collect()

@@ -69,8 +69,8 @@ impl Copies {
     pub fn rivals(&self, id: CopyId) -> impl Iterator<Item = (CopyId, &BotCopy)> {
         let own = self.placed.get(&id);
         let all = self.placed.iter().map(|(id, copy)| (*id, copy));
-        all.filter(move |(other, it)| {
-            *other != id && own.is_some_and(|own| own.overlaps(it.bot_shard))
+        all.filter(move |(other, copy)| {
+            *other != id && own.is_some_and(|own| own.overlaps(copy.bot_shard))
         })
     }
 
@@ -78,8 +78,8 @@ impl Copies {
     #[must_use]
     pub fn predecessor(&self, id: CopyId) -> Option<CopyId> {
         let own = self.placed.get(&id)?;
-        let mut older = self.placed.range(..id).filter(|(_, it)| !it.is_stopping);
-        older.find(|(_, it)| it.bot_shard == own.bot_shard).map(|(id, _)| *id)
+        let mut older = self.placed.range(..id).filter(|(_, copy)| !copy.is_stopping);
+        older.find(|(_, copy)| copy.bot_shard == own.bot_shard).map(|(id, _)| *id)
     }
 
     /// Whether the last deploy has yet to replace this copy's process.
@@ -131,7 +131,7 @@ impl Copies {
                 self.placed.insert(CopyId(self.revision), copy);
             }
             CopyStep::Stop(id) | CopyStep::Fail(id) => {
-                _ = self.placed.entry(id).and_modify(|it| it.is_stopping = true)
+                _ = self.placed.entry(id).and_modify(|copy| copy.is_stopping = true)
             }
             CopyStep::Forget(id) => drop(self.placed.remove(&id)),
             CopyStep::Resize(total) => self.bot_shards = total,
@@ -208,9 +208,10 @@ impl State {
     /// Whether the copy's process has handed a claim over, and gets it back if the other process fails.
     #[must_use]
     pub fn is_displaced(&self, copy: &BotCopy) -> bool {
-        let mut there = self.claims().waiting().iter().filter(|it| it.node == copy.node);
-        there.any(|it| {
-            it.request == ClaimRequest::Fallback && copy.overlaps(Some(it.process.bot_shard))
+        let mut there = self.claims().waiting().iter().filter(|waiter| waiter.node == copy.node);
+        there.any(|waiter| {
+            waiter.request == ClaimRequest::Fallback
+                && copy.overlaps(Some(waiter.process.bot_shard))
         })
     }
 
@@ -251,14 +252,15 @@ impl State {
     /// Whether the copy has its guilds, and gets the events. A successor reports that only after its trial.
     #[must_use]
     pub fn is_serving(&self, copy: &BotCopy) -> bool {
-        let is_predecessor = |it: &BotCopy| it.bot_shard == copy.bot_shard && self.is_displaced(it);
+        let is_predecessor =
+            |other: &BotCopy| other.bot_shard == copy.bot_shard && self.is_displaced(other);
         let is_loaded = |bot_shard| {
-            let claim = self.claims().of(bot_shard).filter(|it| it.node == copy.node);
-            claim.is_some_and(|it| it.status == ClaimStatus::Connected && it.is_resumable)
+            let claim = self.claims().of(bot_shard).filter(|claim| claim.node == copy.node);
+            claim.is_some_and(|claim| claim.status == ClaimStatus::Connected && claim.is_resumable)
         };
         let has_all = |total: ShardTotal| {
             let all = (0..total.get()).map(|index| BotShard { total, index });
-            all.filter(|it| copy.overlaps(Some(*it))).all(is_loaded)
+            all.filter(|bot_shard| copy.overlaps(Some(*bot_shard))).all(is_loaded)
         };
         copy.report.is_ready
             || self.copies.placed.values().any(is_predecessor)

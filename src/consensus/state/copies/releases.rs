@@ -72,13 +72,13 @@ impl State {
     /// Whether the node's release has passed. Also true for a node that has named no release.
     #[must_use]
     pub fn has_passed(&self, node: NodeId) -> bool {
-        self.release_of(node).is_none_or(|it| self.is_passed_release(it))
+        self.release_of(node).is_none_or(|release| self.is_passed_release(release))
     }
 
     /// Whether the node's release needs a trial. [`Self::would_await_trial`] has the rule.
     #[must_use]
     pub fn awaits_trial(&self, node: NodeId) -> bool {
-        self.release_of(node).is_some_and(|it| self.would_await_trial(node, it))
+        self.release_of(node).is_some_and(|release| self.would_await_trial(node, release))
     }
 
     /// Whether `release` would need a trial on the node, which may not have committed that release yet.
@@ -88,13 +88,13 @@ impl State {
     #[must_use]
     pub fn would_await_trial(&self, node: NodeId, release: &str) -> bool {
         let is_other_passed_host =
-            |it: &NodeId| *it != node && self.is_host(*it) && self.has_passed(*it);
+            |other: &NodeId| *other != node && self.is_host(*other) && self.has_passed(*other);
         !earlier::lacks_bot_control(self.format)
             && !self.is_passed_release(release)
             // A bot on the WebSocket API has no claims and never counts as ready, so no trial could pass.
             && self.claims().total().is_some()
             && self.nodes.keys().any(is_other_passed_host)
-            && !self.nodes.keys().any(|it| self.keeps_copies(*it))
+            && !self.nodes.keys().any(|other| self.keeps_copies(*other))
     }
 
     /// Whether `release` has yet to prove itself by starting on the node, because the node is the home of a copy.
@@ -117,7 +117,7 @@ impl State {
         boot: BootEpoch,
         code: HostCode,
     ) -> Result<(), Stale> {
-        self.nodes.get(&node).filter(|it| it.boot == boot).ok_or(Stale)?;
+        self.nodes.get(&node).filter(|node| node.boot == boot).ok_or(Stale)?;
         self.releases.codes.retain(|id, _| self.nodes.contains_key(id));
         self.releases.failures.retain(|id, _| self.nodes.contains_key(id));
         self.releases.codes.insert(node, (boot, code));
@@ -134,8 +134,8 @@ impl State {
         boot: BootEpoch,
         failure: Option<String>,
     ) -> Result<(), Stale> {
-        let node = self.copies.placed.get(&id).filter(|it| !it.is_stopping).ok_or(Stale)?.node;
-        self.nodes.get(&node).filter(|it| it.boot == boot).ok_or(Stale)?;
+        let node = self.copies.placed.get(&id).filter(|copy| !copy.is_stopping).ok_or(Stale)?.node;
+        self.nodes.get(&node).filter(|node| node.boot == boot).ok_or(Stale)?;
         if let Some(failure) = failure {
             self.releases.failures.insert(node, (boot, failure));
             return Ok(());
@@ -146,9 +146,10 @@ impl State {
         failures.remove(&node);
         passed.extend(release);
         let is_former =
-            |name: &String| codes.values().all(|(_, it)| it.release.as_ref() != Some(name));
-        let excess = passed.iter().filter(|it| is_former(it)).count().saturating_sub(FORMER_MAX);
-        passed.extract_if(.., |it| is_former(it)).take(excess).for_each(drop);
+            |name: &String| codes.values().all(|(_, code)| code.release.as_ref() != Some(name));
+        let excess =
+            passed.iter().filter(|release| is_former(release)).count().saturating_sub(FORMER_MAX);
+        passed.extract_if(.., |release| is_former(release)).take(excess).for_each(drop);
         Ok(())
     }
 
@@ -169,7 +170,7 @@ impl State {
     }
 
     fn is_passed_release(&self, release: &str) -> bool {
-        self.releases.passed.iter().any(|it| it == release)
+        self.releases.passed.iter().any(|passed| passed == release)
     }
 
     /// The node's record, unless the node has restarted or left since the record was made.

@@ -68,7 +68,8 @@ impl JobsState {
             && let Some((id, is_apart)) = self.next_to_start(queue, &workers, format)
         {
             let may_run = |life| !is_apart || !self.table.runs_suspect(life);
-            let mut equals: Vec<_> = workers.iter_mut().filter(|it| may_run(it.0)).collect();
+            let mut equals: Vec<_> =
+                workers.iter_mut().filter(|worker| may_run(worker.0)).collect();
             let most = equals.iter().map(|(_, free)| *free).max().unwrap_or_default();
             if most == 0 {
                 break;

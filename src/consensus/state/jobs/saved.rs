@@ -74,7 +74,7 @@ impl JobsState {
             };
             SavedItem::Job(id, JobRecord { spec: job.spec.with_due(None), status, ..job.clone() })
         });
-        let schedules = self.schedules().map(|(_, it)| SavedItem::Schedule(it.clone()));
+        let schedules = self.schedules().map(|(_, schedule)| SavedItem::Schedule(schedule.clone()));
         queues.chain(jobs).chain(schedules)
     }
 
@@ -103,7 +103,9 @@ impl JobsState {
             match item {
                 SavedItem::Queue { queue, .. } if restored.settings.contains_key(&queue) => {}
                 SavedItem::Queue { queue, paused, limits } => {
-                    restored.set(queue, |it| *it = QueueSettings { paused, limits, ..*it })?;
+                    restored.set(queue, |settings| {
+                        *settings = QueueSettings { paused, limits, ..*settings }
+                    })?;
                 }
                 SavedItem::Job(id, job) => {
                     added += u32::from(restored.restore_job(after, id, job, now)?);

@@ -223,7 +223,8 @@ impl KvState {
         let revision = self.revision + 1;
         let created = before.map_or(revision, |entry| entry.created);
         let entry = KeyEntry { value, created, modified: revision, expires_at };
-        let more = entry.bytes(&path).saturating_sub(before.map_or(0, |it| it.bytes(&path)));
+        let more =
+            entry.bytes(&path).saturating_sub(before.map_or(0, |before| before.bytes(&path)));
         // A write that adds nothing is always allowed. An earlier version may have allowed more data.
         if more > 0 && self.bytes() + more > TOTAL_BYTES_MAX {
             return Err(KvRefusal::Full { used: self.bytes(), limit: TOTAL_BYTES_MAX, more });

@@ -86,7 +86,8 @@ impl ChangeHistory {
         self.bytes += cost(&event);
         self.events.insert_mut(revision, event);
         while self.events.size() > HISTORY_MAX || self.bytes > HISTORY_BYTES_MAX {
-            let Some((first, bytes)) = self.events.first().map(|(at, it)| (*at, cost(it))) else {
+            let Some((first, bytes)) = self.events.first().map(|(at, event)| (*at, cost(event)))
+            else {
                 return;
             };
             self.events.remove_mut(&first);

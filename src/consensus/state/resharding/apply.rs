@@ -141,8 +141,12 @@ impl State {
         session: SessionNumber,
         events: &[Sequence],
     ) -> Result<(), Stale> {
-        let checkpoint =
-            self.shards.get(&id).filter(|it| it.epoch() == Some(epoch)).ok_or(Stale)?.checkpoint();
+        let checkpoint = self
+            .shards
+            .get(&id)
+            .filter(|shard| shard.epoch() == Some(epoch))
+            .ok_or(Stale)?
+            .checkpoint();
         if checkpoint.session != session {
             return Err(Stale);
         }
@@ -167,7 +171,8 @@ impl State {
     }
 
     fn cancel_pause(&mut self) {
-        if let Some(attempt) = self.resharding.side.as_mut().and_then(|it| it.attempt.as_mut()) {
+        if let Some(attempt) = self.resharding.side.as_mut().and_then(|side| side.attempt.as_mut())
+        {
             attempt.pause = None;
         }
     }
@@ -270,7 +275,7 @@ impl State {
             .resharding
             .side
             .as_ref()
-            .filter(|it| it.set == set && it.attempt.is_none())
+            .filter(|side| side.set == set && side.attempt.is_none())
             .ok_or(Stale)?;
         let idle = &BTreeSet::from_iter(shards.iter().copied()) - &old.shards_with_calls();
         self.remove_old_shards(&idle);

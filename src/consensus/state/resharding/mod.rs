@@ -131,9 +131,9 @@ impl State {
 
     /// Whether shards with this total may end a halt. After 4010, fewer shards may do too.
     pub fn is_mended_by(&self, total: ShardTotal) -> bool {
-        self.cluster_config.is_some_and(|it| {
-            total > it.total && self.has_outgrown_shards()
-                || total < it.total && self.has_refused_total()
+        self.cluster_config.is_some_and(|config| {
+            total > config.total && self.has_outgrown_shards()
+                || total < config.total && self.has_refused_total()
         })
     }
 
@@ -141,8 +141,9 @@ impl State {
     /// cluster.
     pub fn session_intents(&self) -> u64 {
         let Some(live) = self.cluster_config else { return u64::MAX };
-        let earlier = self.resharding.former.iter().rev().take_while(|it| it.total == live.total);
-        earlier.fold(live.intents, |all, it| all | it.intents)
+        let earlier =
+            self.resharding.former.iter().rev().take_while(|config| config.total == live.total);
+        earlier.fold(live.intents, |all, config| all | config.intents)
     }
 
     /// A shard of either set.
@@ -195,7 +196,8 @@ impl State {
     /// Whether a shard has to wait for the first READY of its set. If Discord refuses the set, that costs one identify.
     #[must_use]
     pub fn awaits_proof(&self, id: ShardId) -> bool {
-        id > ShardId(0).side() && self.resharding.pending().is_some_and(|(_, it)| !it.is_proven)
+        id > ShardId(0).side()
+            && self.resharding.pending().is_some_and(|(_, attempt)| !attempt.is_proven)
     }
 
     /// The events that a live shard must not deliver in its present session.

@@ -40,8 +40,9 @@ impl SkippedEvents {
         let last = self.last().max(more.last().copied().unwrap_or_default());
         let last = Sequence(last.0.min(checkpoint.0.saturating_add(SPAN_MAX)));
         let after = (checkpoint.next().0..=last.0).map(Sequence);
-        let kept: Vec<_> =
-            after.filter(|it| !self.contains(*it) && more.binary_search(it).is_err()).collect();
+        let kept: Vec<_> = after
+            .filter(|sequence| !self.contains(*sequence) && more.binary_search(sequence).is_err())
+            .collect();
         Self::new(last, &kept)
     }
 

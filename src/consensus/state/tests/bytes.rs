@@ -130,7 +130,10 @@ fn a_state_written_by_version_7_is_still_read() {
         let Outcome::Jobs(outcomes) = log.apply(Command::Jobs(batch)) else {
             panic!("it is a batch of jobs");
         };
-        assert!(!outcomes.iter().any(|it| matches!(it, JobOutcome::Refused(_))), "{outcomes:?}");
+        assert!(
+            !outcomes.iter().any(|outcome| matches!(outcome, JobOutcome::Refused(_))),
+            "{outcomes:?}"
+        );
     }
     let state = log.state;
     assert_eq!(decode_state(&golden), Ok(state));

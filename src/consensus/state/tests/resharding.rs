@@ -100,7 +100,7 @@ fn only_shards_that_have_too_many_guilds_are_replaced_and_only_once() {
     assert_eq!(log.reshard(replace()), Outcome::Applied);
 
     assert_eq!((log.state.ledger().halted(), log.state.resharding().live), (None, ShardSet(2)));
-    assert!(log.state.all_shards().map(|(_, it)| it).eq([&Shard::default(); 4]));
+    assert!(log.state.all_shards().map(|(_, shard)| shard).eq([&Shard::default(); 4]));
     assert_eq!(log.state.last_session(ShardId(3)), SessionNumber(1));
     log.ok(Command::Halt { code: 4011, shard: ShardId(1) });
     assert_eq!(log.reshard(replace()), Outcome::Stale);
@@ -133,7 +133,7 @@ fn narrowing_the_intents_keeps_every_session_and_remembers_what_they_bring() {
     assert_eq!([(); 2].map(|()| log.reshard(narrow())), [Outcome::Applied, Outcome::Stale]);
 
     assert!(log.state.shards().iter().eq(before.iter()) && log.state.resharding().side.is_none());
-    assert_eq!(log.state.cluster_config().map(|it| it.intents), Some(0));
+    assert_eq!(log.state.cluster_config().map(|config| config.intents), Some(0));
     assert_eq!(log.state.session_intents(), 1);
 }
 
@@ -178,7 +178,8 @@ fn only_its_owner_adds_to_the_events_that_a_shard_skips() {
     assert_eq!(log.reshard(skip(earlier)), Outcome::Stale);
     assert_eq!(log.reshard(skip(log.epoch(shard))), Outcome::Applied);
 
-    let kept = (1..=16).filter(|it| !log.state.skipped_by(shard).unwrap().contains(Sequence(*it)));
+    let kept = (1..=16)
+        .filter(|sequence| !log.state.skipped_by(shard).unwrap().contains(Sequence(*sequence)));
     assert_eq!(kept.collect::<Vec<_>>(), [10, 13, 14, 16]);
 }
 
@@ -216,8 +217,8 @@ proptest! {
         let listed: Vec<_> = kept.iter().copied().map(Sequence).collect();
         let skipped = SkippedEvents::new(Sequence(last), &listed);
 
-        let expected: Vec<_> = (0..=last).filter(|it| !kept.contains(it)).collect();
-        let found: Vec<_> = (0..90).filter(|it| skipped.contains(Sequence(*it))).collect();
+        let expected: Vec<_> = (0..=last).filter(|sequence| !kept.contains(sequence)).collect();
+        let found: Vec<_> = (0..90).filter(|sequence| skipped.contains(Sequence(*sequence))).collect();
         prop_assert_eq!(Some(&skipped.last().0), expected.last());
         prop_assert_eq!(found, expected);
     }

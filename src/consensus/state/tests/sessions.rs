@@ -73,5 +73,8 @@ fn after_a_recovery_no_session_number_is_used_that_the_survivor_may_not_know() {
     log.ok(Command::Recover { node: OTHER, gone: vec![NODE] });
 
     assert!(log.state.last_session(SHARD) > SessionNumber(7 + 1_000_000));
-    assert_eq!(log.state.shards()[&SHARD].session().map(|it| it.number), Some(SessionNumber(7)));
+    assert_eq!(
+        log.state.shards()[&SHARD].session().map(|session| session.number),
+        Some(SessionNumber(7))
+    );
 }

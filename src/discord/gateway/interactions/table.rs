@@ -144,7 +144,8 @@ impl InteractionTable {
 
     /// The interactions whose time for an answer is over.
     pub fn settled(&self, now: Instant) -> Vec<StageAges> {
-        let is_settled = |it: &&TableEntry| now.duration_since(it.known_since) >= SETTLED_AFTER;
+        let is_settled =
+            |entry: &&TableEntry| now.duration_since(entry.known_since) >= SETTLED_AFTER;
         self.entries.values().filter(is_settled).map(|entry| entry.ages).collect()
     }
 
@@ -157,7 +158,7 @@ impl InteractionTable {
     pub fn is_answered(&self, id: u64) -> bool {
         self.entries.get(&id).is_some_and(|TableEntry { ages, .. }| {
             ages.at(InteractionStage::Accepted).is_some()
-                || ages.at(InteractionStage::Answered).is_some_and(|it| it < ANSWERABLE_MS)
+                || ages.at(InteractionStage::Answered).is_some_and(|age| age < ANSWERABLE_MS)
         })
     }
 

@@ -66,7 +66,7 @@ async fn a_close_frame_reaches_discord() {
         discord.collect::<Vec<_>>()
     );
 
-    let code = got.iter().flatten().find_map(|it| Some(u16::from(it.as_close()?.0)));
+    let code = got.iter().flatten().find_map(|message| Some(u16::from(message.as_close()?.0)));
     assert_eq!(code, Some(1000));
 }
 

@@ -73,7 +73,8 @@ async fn a_stored_session_is_resumed_at_its_url_without_a_permit() {
 
     assert_eq!((peer.path.as_str(), sequence), ("/resume/", 40));
     let mut sequences = Vec::new();
-    for item in shard.until(|it| matches!(it, GatewayItem::Dispatch(d) if d.sequence.0 == 43)).await
+    for item in
+        shard.until(|item| matches!(item, GatewayItem::Dispatch(d) if d.sequence.0 == 43)).await
     {
         if let GatewayItem::Dispatch(dispatch) = item {
             sequences.push(dispatch.sequence.0);
@@ -95,16 +96,16 @@ async fn a_session_that_is_resumed_from_its_beginning_is_the_same_session() {
     peer.dispatch(3, "RESUMED").await;
 
     let items = shard
-        .until(|it| matches!(it, GatewayItem::Marker(FeedMarker::Connected { resumed: true })))
+        .until(|item| matches!(item, GatewayItem::Marker(FeedMarker::Connected { resumed: true })))
         .await;
     let sequences = items.iter().filter_map(|item| match item {
         GatewayItem::Dispatch(dispatch) => Some(dispatch.sequence.0),
         GatewayItem::Marker(_) => None,
     });
     assert_eq!(sequences.collect::<Vec<_>>(), [1, 2, 3]);
-    let begins = |it: &GatewayItem| {
+    let begins = |item: &GatewayItem| {
         matches!(
-            it,
+            item,
             GatewayItem::Marker(FeedMarker::SessionStarted(_) | FeedMarker::SessionLost { .. })
         )
     };
@@ -308,7 +309,7 @@ async fn payloads_that_cannot_be_read_cost_no_connection() {
     peer.dispatch(12, "TYPING_START").await;
 
     let items =
-        shard.until(|it| matches!(it, GatewayItem::Dispatch(d) if d.sequence.0 == 12)).await;
+        shard.until(|item| matches!(item, GatewayItem::Dispatch(d) if d.sequence.0 == 12)).await;
     let oddities: Vec<_> = items
         .iter()
         .filter_map(|item| match item {

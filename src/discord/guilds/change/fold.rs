@@ -24,12 +24,14 @@ pub(in crate::guilds) fn trim(data: &str, own: Option<u64>) -> Cow<'_, str> {
     let is_kept =
         |member: &JsonNode<'_>| member.at(&["user", "id"]).is_some_and(|user| kept.contains(user));
     let has_presences = !presences.is_empty();
-    if !has_presences && members.into_iter().map(JsonNode::Raw).all(|it| is_kept(&it)) {
+    if !has_presences && members.into_iter().map(JsonNode::Raw).all(|member| is_kept(&member)) {
         return Cow::Borrowed(data);
     }
     let mut guild = JsonNode::Raw(data);
-    let mut own_presence =
-        presences.into_iter().map(JsonNode::Raw).find(|it| it.has_at(&["user", "id"], &own));
+    let mut own_presence = presences
+        .into_iter()
+        .map(JsonNode::Raw)
+        .find(|presence| presence.has_at(&["user", "id"], &own));
     if large == Some("false") {
         // Discord lists no presence of an invisible bot.
         own_presence.get_or_insert_with(|| JsonNode::Made(plain_presence(&own, "offline")));

@@ -62,7 +62,7 @@ impl GuildReader {
             return None;
         }
         let listed = field(guild, "members").and_then(elements).unwrap_or_default();
-        if let Some(member) = listed.into_iter().find(|it| user_of(it) == Some(user)) {
+        if let Some(member) = listed.into_iter().find(|member| user_of(member) == Some(user)) {
             return Some(KeptMember::Json(member.to_owned()));
         }
         let list = self.members(id, Sequence(u64::MAX)).await?;

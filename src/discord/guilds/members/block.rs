@@ -60,7 +60,7 @@ pub(super) const fn of(user: u64, blocks: u32) -> u32 {
 /// Reads a JSON list of members.
 pub(super) fn read(list: &str) -> Members {
     let members = elements(list).unwrap_or_default();
-    members.into_iter().filter_map(|it| Some((user_of(it)?, it.to_owned()))).collect()
+    members.into_iter().filter_map(|member| Some((user_of(member)?, member.to_owned()))).collect()
 }
 
 /// Writes members as a JSON list.
@@ -100,7 +100,7 @@ pub(super) fn apply(members: &mut Members, change: MemberChange, data: &str) -> 
             for member in members.values_mut() {
                 if field(member, "roles").is_some_and(|roles| roles.contains(role)) {
                     let mut changed = JsonNode::Raw(member);
-                    changed.list("roles")?.retain(|it| it.at(&[]) != Some(role));
+                    changed.list("roles")?.retain(|other| other.at(&[]) != Some(role));
                     *member = text(&changed);
                 }
             }

@@ -132,7 +132,9 @@ impl LentLists {
         let (have, mut lists) = (have.iter().collect::<BTreeSet<_>>(), Vec::new());
         for guild in file.guilds().into_iter().rev().filter(|guild| !have.contains(guild)) {
             let list = file.list(guild, Sequence(u64::MAX))?;
-            lists.extend(list.filter(|it| it.bytes() <= LIST_BYTES_MAX).map(|it| (guild, it)));
+            lists.extend(
+                list.filter(|list| list.bytes() <= LIST_BYTES_MAX).map(|list| (guild, list)),
+            );
         }
         Ok(Self { up_to: file.reaches(), lists })
     }

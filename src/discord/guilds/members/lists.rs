@@ -143,7 +143,8 @@ impl MemberLists {
             behind_until: None,
         };
         let session = lists.session.as_ref();
-        let opened = session.map_or(Ok(None), |it| MemberFile::open(&lists.path, it, checkpoint));
+        let opened =
+            session.map_or(Ok(None), |session| MemberFile::open(&lists.path, session, checkpoint));
         match lists.checked(opened).flatten() {
             Some(file) => {
                 lists.position = file.reaches();
@@ -362,7 +363,9 @@ impl MemberLists {
 
     /// Answers the requests that need not wait, or may not wait any longer.
     fn answer_requests(&mut self) {
-        if self.arrival.is_none() || self.starts_wait_until.is_some_and(|it| Instant::now() >= it) {
+        if self.arrival.is_none()
+            || self.starts_wait_until.is_some_and(|deadline| Instant::now() >= deadline)
+        {
             self.starts.clear();
         }
         for request in std::mem::take(&mut self.waiting) {

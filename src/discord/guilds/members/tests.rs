@@ -239,7 +239,7 @@ impl Scene {
                 let data = json!({ "guild_id": guild.to_string(), "role_id": role });
                 self.dispatch("GUILD_ROLE_DELETE", &data, |model| {
                     for member in model.members.get_mut(&guild).unwrap().values_mut() {
-                        member["roles"].as_array_mut().unwrap().retain(|it| *it != *role);
+                        member["roles"].as_array_mut().unwrap().retain(|other| *other != *role);
                     }
                 });
             }

@@ -50,7 +50,9 @@ impl Model {
             "USER_UPDATE" => {
                 for guild in self.guilds.values_mut().filter(|guild| guild["members"].is_array()) {
                     let members = list(guild, "members");
-                    for member in members.iter_mut().filter(|it| it["user"]["id"] == data["id"]) {
+                    for member in
+                        members.iter_mut().filter(|member| member["user"]["id"] == data["id"])
+                    {
                         for (name, value) in fields(&mut member["user"]) {
                             *value = data.get(name).unwrap_or(value).clone();
                         }

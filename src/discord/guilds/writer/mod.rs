@@ -333,7 +333,8 @@ impl GuildCopyWriter {
         gauge!("apolo_member_lists_bytes").set(self.member_bytes as f64);
         if self.member_bytes > members::BYTES_MAX.max(self.own_member_bytes) {
             let others = self.copies.values_mut().filter(|kept| kept.is_standby);
-            let lists = others.max_by_key(|kept| bytes_of(kept)).and_then(|it| it.members.as_mut());
+            let lists =
+                others.max_by_key(|kept| bytes_of(kept)).and_then(|copy| copy.members.as_mut());
             lists.into_iter().for_each(MemberLists::clear);
         } else if self.member_bytes > members::BYTES_MAX {
             let largest = self.copies.values_mut().max_by_key(|kept| bytes_of(kept));

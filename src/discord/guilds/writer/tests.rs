@@ -269,7 +269,8 @@ fn a_guild_that_is_lost_makes_the_copy_incomplete_also_after_a_restart() {
         |scene| assert_eq!(scene.name(), None),
         |scene| scene.writer.lend(SHARD, StandbyRequest::Records(GUILD, oneshot::channel().0)),
     ];
-    for (damage, find) in damages.into_iter().flat_map(|it| finders.map(|find| (it, find))) {
+    for (damage, find) in damages.into_iter().flat_map(|damage| finders.map(|find| (damage, find)))
+    {
         let mut scene = whole();
 
         damage(&scene);

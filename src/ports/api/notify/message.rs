@@ -160,7 +160,7 @@ fn line_of_skipped(skipped: &[SkippedEvent]) -> String {
 
 fn line_of(cause: &Cause) -> String {
     let word = if cause.level == HealthStatus::Critical { "critical" } else { "warning" };
-    let step = cause.step.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
+    let step = cause.step.as_ref().map(|step| format!(" {step}")).unwrap_or_default();
     let text = shortened(&escaped(cause.text.trim_end_matches('.')), CAUSE_CHARS_MAX);
     format!("{word}: {text}.{step}\n")
 }
@@ -176,8 +176,9 @@ fn shortened(text: &str, chars_max: usize) -> String {
 fn without_secrets(line: &str) -> String {
     let words: Vec<_> = line.split_whitespace().map(cut_url).collect();
     let line = words.join(" ").replace('`', "'");
-    let is_in_token = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-    let tokens = line.split(|it| !is_in_token(it)).filter(|it| has_token(it));
+    let is_in_token =
+        |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+    let tokens = line.split(|character| !is_in_token(character)).filter(|word| has_token(word));
     let hidden = tokens.fold(line.clone(), |text, token| text.replace(token, "<redacted>"));
     escaped(&hidden).to_string()
 }
@@ -187,11 +188,13 @@ fn cut_url(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
     // With an `@` after the host, a password has a `/`, and its beginning only looks like a host.
     let url = Url::parse(&format!("any://{rest}")).ok();
-    let url = url.filter(|it| !it[Position::BeforePath..].contains('@'));
+    let url = url.filter(|url| !url[Position::BeforePath..].contains('@'));
     format!("{scheme}://{}", url.as_ref().and_then(Url::host_str).unwrap_or("…"))
 }
 
 fn has_token(text: &str) -> bool {
     let lengths: Vec<_> = text.split('.').map(str::len).collect();
-    lengths.windows(3).any(|parts| parts.iter().zip(TOKEN_PARTS_MIN).all(|(it, min)| *it >= min))
+    lengths
+        .windows(3)
+        .any(|parts| parts.iter().zip(TOKEN_PARTS_MIN).all(|(length, min)| *length >= min))
 }

@@ -95,12 +95,12 @@ impl Notifier {
         now: Instant,
     ) -> Option<Notification> {
         let mut causes = causes(view);
-        causes.retain(|it| !topics_of(it).is_empty());
+        causes.retain(|cause| !topics_of(cause).is_empty());
         let topics = causes.iter().flat_map(topics_of).collect();
         self.note_start(view);
         self.count(&topics, crashes, now);
         self.spoken.retain(|at| now - *at < HOUR);
-        let is_critical = causes.iter().any(|it| it.level == HealthStatus::Critical);
+        let is_critical = causes.iter().any(|cause| cause.level == HealthStatus::Critical);
         let kept = if is_critical { 0 } else { KEPT_FOR_CRITICAL };
         if self.spoken.len() + kept >= MESSAGES_AN_HOUR_MAX {
             return None;
@@ -121,7 +121,7 @@ impl Notifier {
 
     /// A large bot needs minutes for its first identifies. While ever more shards get ready, no topic has lasted.
     fn note_start(&mut self, view: &StatusView) {
-        let ready = view.health.map_or(0, |it| it.ready_shards);
+        let ready = view.health.map_or(0, |health| health.ready_shards);
         if ready > self.most_ready {
             self.most_ready = ready;
             for history in
@@ -161,7 +161,7 @@ impl Notifier {
     }
 
     fn end(&mut self, now: Instant) -> Option<Notification> {
-        let over = self.incident.take_if(|it| now - it.last_trouble >= self.wait)?;
+        let over = self.incident.take_if(|incident| now - incident.last_trouble >= self.wait)?;
         over.has_spoken.then(|| Notification::End { lasted: over.last_trouble - over.began })
     }
 
@@ -223,9 +223,11 @@ impl Notifier {
 pub fn is_speaker(view: &StatusView, others: &[String]) -> bool {
     use TroubleKind::{Lost, NoApi, NoGateway, Silent};
     let has = |name: &String, kinds: [TroubleKind; 2]| {
-        view.troubles.iter().any(|it| it.node.as_ref() == Some(name) && kinds.contains(&it.kind()))
+        view.troubles
+            .iter()
+            .any(|trouble| trouble.node.as_ref() == Some(name) && kinds.contains(&trouble.kind()))
     };
-    let present = others.iter().chain([&view.node.name]).filter(|it| !has(it, [Lost, Silent]));
+    let present = others.iter().chain([&view.node.name]).filter(|name| !has(name, [Lost, Silent]));
     let first = present.min_by_key(|name| (has(name, [NoGateway, NoApi]), *name));
     view.is_alone() || first == Some(&view.node.name)
 }

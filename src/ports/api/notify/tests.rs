@@ -282,7 +282,7 @@ fn warnings_leave_two_of_an_hours_ten_messages_to_critical_troubles() {
 
     let told = (0..11).flat_map(|nth| watch.during(WAIT + 1, &[lost(&nth.to_string())]));
     assert_eq!(told.count(), 8);
-    let told = ["a", "b", "c"].map(|it| watch.during(WAIT + 1, &[no_bot(), lost(it)]).len());
+    let told = ["a", "b", "c"].map(|node| watch.during(WAIT + 1, &[no_bot(), lost(node)]).len());
 
     assert_eq!(told, [1, 1, 0]);
     assert_eq!(watch.during(3_600, &[lost("10")]).len(), 1);
@@ -295,7 +295,7 @@ fn the_first_present_node_speaks_and_if_possible_one_that_reaches_discord() {
         PathProblem { kind, node, peer: None, round_trip_ms: None, others_reach: true }.trouble()
     };
     let speaks = |others: &[&str], troubles: &[Trouble]| {
-        is_speaker(&view(troubles), &Vec::from_iter(others.iter().map(|it| (*it).to_owned())))
+        is_speaker(&view(troubles), &Vec::from_iter(others.iter().map(|name| (*name).to_owned())))
     };
 
     assert!(!speaks(&["a", "z"], &[]) && speaks(&["z"], &[]));

@@ -316,7 +316,7 @@ impl NodeDiagnosis<'_> {
         use TroubleKind as Kind;
         match self {
             Self::Lost { silent_for } => {
-                let since = silent_for.map(|it| format!(", and {}", silence(it)));
+                let since = silent_for.map(|duration| format!(", and {}", silence(duration)));
                 (Kind::Lost, Degraded, format!("{node} is lost{}", since.unwrap_or_default()))
             }
             Self::Silent { silent_for } => {

@@ -93,7 +93,9 @@ impl Trouble {
     /// What to do, unless the text says so.
     #[must_use]
     pub fn step(&self, crashes: Option<&CrashLoop>) -> Option<String> {
-        if self.kind() == TroubleKind::BotCrashes && crashes.is_some_and(|it| it.lacks_command) {
+        if self.kind() == TroubleKind::BotCrashes
+            && crashes.is_some_and(|crash_loop| crash_loop.lacks_command)
+        {
             return Some(kind::STEP_WITHOUT_COMMAND.to_owned());
         }
         let step = self.kind().rules().step?;

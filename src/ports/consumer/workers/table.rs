@@ -107,16 +107,18 @@ impl RunTable {
     /// takes none from the other consumers.
     pub(super) fn slots(&self, queue: &str) -> u32 {
         let workers = self.workers.get(queue).into_iter().flat_map(BTreeMap::values);
-        let slots = workers.map(|it| it.worker.slots().max(it.running));
+        let slots = workers.map(|worker| worker.worker.slots().max(worker.running));
         slots.fold(0, u32::saturating_add)
     }
 
     /// Gives a job to the consumer with the most free slots. Returns the job if there is none.
     pub(super) fn start(&mut self, assigned: AssignedJob) -> Result<Arc<Notify>, Box<AssignedJob>> {
         let workers = self.workers.get_mut(&assigned.job.spec.queue);
-        let free = |it: &QueueWorker| it.worker.slots().saturating_sub(it.running);
-        let workers = workers.into_iter().flatten().filter(|(_, it)| free(it) > 0);
-        let Some((id, chosen)) = workers.max_by_key(|(_, it)| (free(it), Reverse(it.last))) else {
+        let free = |worker: &QueueWorker| worker.worker.slots().saturating_sub(worker.running);
+        let workers = workers.into_iter().flatten().filter(|(_, worker)| free(worker) > 0);
+        let Some((id, chosen)) =
+            workers.max_by_key(|(_, worker)| (free(worker), Reverse(worker.last)))
+        else {
             return Err(Box::new(assigned));
         };
         let run = assigned.run;
@@ -262,7 +264,7 @@ impl RunTable {
     /// Forgets consumers that have neither slots nor jobs.
     fn tidy(&mut self, queue: &Arc<str>) {
         if let Some(workers) = self.workers.get_mut(queue) {
-            workers.retain(|_, it| it.worker.slots() > 0 || it.running > 0);
+            workers.retain(|_, worker| worker.worker.slots() > 0 || worker.running > 0);
             if workers.is_empty() {
                 self.workers.remove(queue);
             }

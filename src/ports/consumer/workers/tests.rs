@@ -89,7 +89,7 @@ fn a_consumer_that_finishes_takes_no_slot_from_the_others() {
     fixture.start().expect("the other consumer has a slot");
     assert_eq!(fixture.told(TWO, now).len(), 1);
     assert_eq!(fixture.start(), None);
-    assert!(runs.map(|run| fixture.table.end(run).is_some()).iter().all(|it| *it));
+    assert!(runs.map(|run| fixture.table.end(run).is_some()).iter().all(|has_ended| *has_ended));
     assert_eq!(fixture.slots(), 1);
 }
 
@@ -108,7 +108,8 @@ fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() 
 
     let late = now + RECONNECT_WITHIN;
     assert_eq!(fixture.table.due(lost), Some(late));
-    let overdue = |fixture: &mut Fixture, run, at| fixture.table.overdue(run, at).map(|it| it.1);
+    let overdue =
+        |fixture: &mut Fixture, run, at| fixture.table.overdue(run, at).map(|overdue| overdue.1);
     assert_eq!(overdue(&mut fixture, lost, late), Some(Overdue::ConsumerLost));
     assert_eq!(overdue(&mut fixture, kept, late), None, "its process is back");
     let limit = now + Duration::from_mins(1);

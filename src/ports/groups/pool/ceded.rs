@@ -22,8 +22,11 @@ impl Pool {
             return false;
         }
         take_over();
-        let waiting =
-            self.groups.remove(&group).into_iter().flat_map(|it| it.waiting.into_values());
+        let waiting = self
+            .groups
+            .remove(&group)
+            .into_iter()
+            .flat_map(|members| members.waiting.into_values());
         waiting.for_each(|handed| handed.offer.record_acknowledgement(&group, None));
         self.absent.remove(&group);
         self.ceded = Some(Ceded { group, is_asked_back: false });

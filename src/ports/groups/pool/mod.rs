@@ -136,7 +136,7 @@ impl Pool {
         let wants = move |group: &&Group| {
             self.present(group).is_none_or(|members| members.wanted.wants(name))
         };
-        self.required.iter().filter(|it| !self.is_ceded(it)).filter(wants)
+        self.required.iter().filter(|group| !self.is_ceded(group)).filter(wants)
     }
 
     fn wants_copies(&self, name: &str) -> bool {
@@ -289,7 +289,8 @@ impl Pool {
         error: Option<&str>,
         now: Instant,
     ) -> Option<Handed> {
-        let consumer = self.consumers.get_mut(&id).filter(|it| it.backlog.has_sent(number))?;
+        let consumer =
+            self.consumers.get_mut(&id).filter(|consumer| consumer.backlog.has_sent(number))?;
         let (handed, _) = consumer.backlog.remove(number)?;
         // The window may have room again, and the guild's next event may be sent.
         if consumer.backlog.next().is_some() {
@@ -376,10 +377,14 @@ impl Pool {
 
     /// Drops the oldest copies of every consumer that exceeds its share.
     fn shrink(&mut self) {
-        let shares: Vec<(ConsumerId, usize)> =
-            self.consumers.iter().map(|(id, it)| (*id, self.share(&it.group))).collect();
+        let shares: Vec<(ConsumerId, usize)> = self
+            .consumers
+            .iter()
+            .map(|(id, consumer)| (*id, self.share(&consumer.group)))
+            .collect();
         for (id, share) in shares {
-            let dropped = self.consumers.get_mut(&id).map_or(0, |it| it.backlog.shrink(share));
+            let dropped =
+                self.consumers.get_mut(&id).map_or(0, |consumer| consumer.backlog.shrink(share));
             self.miss(id, dropped);
         }
     }

@@ -67,7 +67,7 @@ impl GatewayConnection<'_> {
         let claims = gateway.relay.claims();
         matches!(gateway.can_serve(process), Ok(true))
             && !gateway.supervised.is_superseded(self.accepted.start, wanted, &claims)
-            && claims.rivals(wanted).all(|it| it.calls.is_empty())
+            && claims.rivals(wanted).all(|rival| rival.calls.is_empty())
     }
 
     /// Ends the connection. Tells the bot why, unless it has ended it itself.

@@ -124,7 +124,7 @@ pub(in crate::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis
 /// The scripts read the further fields, which must come last.
 pub(in crate::proxy) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> String {
     let ready = if awaits_ready { r#","awaits_ready":true"# } else { "" };
-    let file = dispatched.map(|it| format!(r#","dispatched":{}"#, serde_json::Value::from(it)));
+    let file = dispatched.map(|file| format!(r#","dispatched":{}"#, serde_json::Value::from(file)));
     let file = file.unwrap_or_default();
     format!(
         r#"{{"t":null,"s":null,"op":10,"d":{{"heartbeat_interval":10000,"_trace":["apolo"]{ready}{file}}}}}"#

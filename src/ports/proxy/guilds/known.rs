@@ -64,7 +64,8 @@ impl KnownGuilds {
     /// Makes those of the awaited guilds unavailable that are late, and returns them.
     pub(in crate::proxy) fn postpone(&mut self, is_late: impl Fn(GuildId) -> bool) -> Vec<GuildId> {
         let awaited = self.0.iter().filter(|(_, known)| **known == KnownAs::Awaited);
-        let late: Vec<_> = awaited.map(|(guild, _)| *guild).filter(|it| is_late(*it)).collect();
+        let late: Vec<_> =
+            awaited.map(|(guild, _)| *guild).filter(|guild| is_late(*guild)).collect();
         self.0.extend(late.iter().map(|guild| (*guild, KnownAs::Unavailable)));
         late
     }
@@ -90,8 +91,9 @@ impl KnownGuilds {
         if availability(data) != Availability::Unavailable {
             return self.0.remove(&guild).is_some();
         }
-        let known = self.0.get_mut(&guild).map(|it| std::mem::replace(it, KnownAs::Unavailable));
-        known.is_some_and(|it| it != KnownAs::Unavailable)
+        let known =
+            self.0.get_mut(&guild).map(|known| std::mem::replace(known, KnownAs::Unavailable));
+        known.is_some_and(|known| known != KnownAs::Unavailable)
     }
 
     /// Removes and returns the guilds that the bot has left: those of a shard that are not among its `present` ones.

@@ -39,7 +39,7 @@ pub(in crate::proxy) async fn respond(
         return refused;
     }
     // Not 404 even for an unknown path, which a website would take for a guild without the bot.
-    let route = match GuildRoute::read(uri.path_and_query().map_or("", |it| it.as_str())) {
+    let route = match GuildRoute::read(uri.path_and_query().map_or("", |path| path.as_str())) {
         Ok(route) => route,
         Err(why) => return refusal(StatusCode::BAD_REQUEST, 0, &why),
     };
@@ -72,8 +72,11 @@ impl GuildRoute {
             ["guilds"] => match take("ids") {
                 Some(ids) => Self::among(&ids)?,
                 None => Self::Page {
-                    after: take("after").filter(|it| it != "0").map(|it| guild(&it)).transpose()?,
-                    limit: take("limit").map_or(Ok(IDS_MAX), |it| limit(&it))?,
+                    after: take("after")
+                        .filter(|after| after != "0")
+                        .map(|after| guild(&after))
+                        .transpose()?,
+                    limit: take("limit").map_or(Ok(IDS_MAX), |text| limit(&text))?,
                 },
             },
             ["guilds", it] => Self::Guild(guild(it)?),
@@ -81,7 +84,7 @@ impl GuildRoute {
             ["guilds", it, "members", user, "permissions"] => Self::Permissions {
                 guild: guild(it)?,
                 user: id("user", user)?,
-                channel: take("channel").map(|it| id("channel", &it)).transpose()?,
+                channel: take("channel").map(|channel| id("channel", &channel)).transpose()?,
             },
             _ => return Err(ROUTES.to_owned()),
         };
@@ -98,7 +101,7 @@ impl GuildRoute {
         let ids = ids.split_terminator(',');
         match ids.clone().count() {
             ..=IDS_MAX => ids
-                .map(|it| id("guild", it).map(GuildId))
+                .map(|text| id("guild", text).map(GuildId))
                 .collect::<Result<_, _>>()
                 .map(Self::Among),
             count => Err(format!("`ids` has {count} guilds; the maximum is {IDS_MAX}")),
@@ -151,8 +154,8 @@ fn limit(text: &str) -> Result<usize, String> {
 }
 
 fn listed(guilds: &[ListedGuild]) -> String {
-    let one = |it: &ListedGuild| {
-        format!(r#"{{"id":"{}","member_count":{}}}"#, it.id, json!(it.member_count))
+    let one = |guild: &ListedGuild| {
+        format!(r#"{{"id":"{}","member_count":{}}}"#, guild.id, json!(guild.member_count))
     };
     guilds.iter().map(one).collect::<Vec<_>>().join(",")
 }

@@ -27,7 +27,8 @@ impl Mailboxes {
     pub(super) fn set_sessions(&self, outbox: &Arc<Outbox>, sessions: &[(u32, SessionId)]) {
         let mut by_session = self.by_session.lock().unpoisoned();
         by_session.retain(|_, other| !Arc::ptr_eq(other, outbox));
-        by_session.extend(sessions.iter().map(|(_, it)| (it.clone(), Arc::clone(outbox))));
+        by_session
+            .extend(sessions.iter().map(|(_, session)| (session.clone(), Arc::clone(outbox))));
     }
 
     /// Lets the bot shard's process handle a message. After [`Failure::Overloaded`], the sender tries again.
@@ -57,7 +58,8 @@ impl Mailboxes {
     /// Calls `then` under the lock, so that a connection gets nothing once it has given up its sessions.
     fn with<T>(&self, shard: ShardId, then: impl FnOnce(&Arc<Outbox>, Epoch) -> T) -> Option<T> {
         let state = Arc::clone(&self.states.borrow());
-        let (mailbox, epoch) = state.mailbox(shard.0).filter(|(it, _)| it.node == self.me)?;
+        let (mailbox, epoch) =
+            state.mailbox(shard.0).filter(|(mailbox, _)| mailbox.node == self.me)?;
         self.by_session.lock().unpoisoned().get(&mailbox.session).map(|outbox| then(outbox, epoch))
     }
 }

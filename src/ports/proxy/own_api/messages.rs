@@ -117,8 +117,10 @@ impl BotMessages {
                     (0..total.get()).map(move |index| BotShard { total, index })
                 };
                 let shards = state.claims().total().into_iter().flat_map(all);
-                let missing: Vec<_> =
-                    shards.filter(|it| absence(&state, *it).is_some()).map(|it| it.index).collect();
+                let missing: Vec<_> = shards
+                    .filter(|bot_shard| absence(&state, *bot_shard).is_some())
+                    .map(|bot_shard| bot_shard.index)
+                    .collect();
                 Ok(format!(r#"{{"missing":{}}}"#, json(&missing)))
             }
         }
@@ -148,7 +150,7 @@ fn problem(
         Target::Guild(guild) => Some(BotShard { total, index: shard_for_guild(guild, total).0 }),
         Target::Node(_) => None,
     });
-    let absence = bot_shard.and_then(|it| absence(state, it));
+    let absence = bot_shard.and_then(|bot_shard| absence(state, bot_shard));
     let (code, why) = match (error, absence) {
         (IpcError::TimedOut { .. }, Some(why)) => ("missing", why.to_owned()),
         (IpcError::Unsharded, _) => {
@@ -162,7 +164,7 @@ fn problem(
         }
         _ => (error.code(), error.to_string()),
     };
-    let whose = bot_shard.map(|it| format!("bot shard {it}: ")).unwrap_or_default();
+    let whose = bot_shard.map(|bot_shard| format!("bot shard {bot_shard}: ")).unwrap_or_default();
     let mut problem = Problem::new(code, whose + &why);
     problem.may_have_run = error.may_have_run();
     problem

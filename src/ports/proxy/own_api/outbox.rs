@@ -69,7 +69,7 @@ impl Outbox {
         shard: u32,
         message: &[u8],
     ) -> Result<(u64, oneshot::Receiver<Answer>), Failure> {
-        let fields = str::from_utf8(message).ok().and_then(|it| it.strip_prefix('{'));
+        let fields = str::from_utf8(message).ok().and_then(|text| text.strip_prefix('{'));
         let fields = fields.ok_or_else(|| Failure::Undecodable("it is no object".to_owned()))?;
         if self.is_full() {
             return Err(Failure::Overloaded);

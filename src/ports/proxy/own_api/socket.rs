@@ -125,7 +125,7 @@ impl<'a> ProcessConnection<'a> {
                 () = &mut self.opening => {}
                 () = &mut leaving => self.outbox.push(format_args!(r#"{{"type":"leaving"}}"#)),
                 message = stream.next() => {
-                    let Some(message) = message.and_then(Result::ok).filter(|it| !it.is_close()) else { return "" };
+                    let Some(message) = message.and_then(Result::ok).filter(|message| !message.is_close()) else { return "" };
                     heard = Instant::now();
                     message.as_text().unwrap_or_default().lines().for_each(|line| self.take(line));
                     if self.outbox.overflows() {

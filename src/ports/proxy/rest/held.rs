@@ -44,16 +44,16 @@ pub fn discord_sender(
     let rest = Arc::new(Rest::new(api, token, is_member, port, CancellationToken::new())?);
     Ok(Box::new(move |request| {
         exchange(Arc::clone(&rest), request)
-            .map(|it| it.unwrap_or_else(|why| no_answer(&why)))
+            .map(|result| result.unwrap_or_else(|why| no_answer(&why)))
             .boxed()
     }))
 }
 
 async fn exchange(rest: Arc<Rest>, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
     let request = request.map(|body| Either::Right(Full::new(body)));
-    let (head, body) = rest.send(request).await.map_err(|it| it.to_string())?.into_parts();
+    let (head, body) = rest.send(request).await.map_err(|error| error.to_string())?.into_parts();
     let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    Ok(Response::from_parts(head, body.map_err(|it| it.to_string())?.to_bytes()))
+    Ok(Response::from_parts(head, body.map_err(|error| error.to_string())?.to_bytes()))
 }
 
 fn no_answer(why: &str) -> Response<Bytes> {

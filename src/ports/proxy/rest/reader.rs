@@ -52,11 +52,13 @@ async fn read(rest: Arc<Rest>, path: String) -> Result<(StatusCode, Bytes), Stri
     loop {
         let request =
             Request::get(format!("/api/v10/{path}")).header(header::AUTHORIZATION, token.clone());
-        let request = request.body(Either::Right(Full::default())).map_err(|it| it.to_string())?;
-        let (head, body) = rest.send(request).await.map_err(|it| it.to_string())?.into_parts();
+        let request =
+            request.body(Either::Right(Full::default())).map_err(|error| error.to_string())?;
+        let (head, body) =
+            rest.send(request).await.map_err(|error| error.to_string())?.into_parts();
         let Some(reason) = head.headers.get(REFUSED) else {
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-            return Ok((head.status, body.map_err(|it| it.to_string())?.to_bytes()));
+            return Ok((head.status, body.map_err(|error| error.to_string())?.to_bytes()));
         };
         if Instant::now() >= deadline {
             let reason = reason.to_str().unwrap_or_default();

@@ -55,13 +55,17 @@ pub(super) fn segments(uri: &Uri) -> Vec<&str> {
 
 /// The unit in which the path's version of the API names waits, if it has a version.
 pub(super) fn wait_unit(uri: &Uri) -> Option<WaitUnit> {
-    let version = uri.path().split('/').nth(2).and_then(|it| it.strip_prefix('v')?.parse().ok());
-    version.map(|it: u32| if it >= 8 { WaitUnit::Seconds } else { WaitUnit::Milliseconds })
+    let version =
+        uri.path().split('/').nth(2).and_then(|segment| segment.strip_prefix('v')?.parse().ok());
+    version
+        .map(|version: u32| if version >= 8 { WaitUnit::Seconds } else { WaitUnit::Milliseconds })
 }
 
 fn is_version(segment: &str) -> bool {
     let number = segment.strip_prefix('v');
-    number.is_some_and(|it| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit()))
+    number.is_some_and(|number| {
+        !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+    })
 }
 
 /// Whether all servers read the path in the same way: it has no `.` or `..`, and no encoded slashes or backslashes.

@@ -110,7 +110,7 @@ impl Calls {
         if before.as_ref().is_some_and(|commands| commands.awaits_leave) {
             self.hidden.insert(guild);
         }
-        let (first_at, last) = (before.map_or(now, |it| it.first_at), frame.to_owned());
+        let (first_at, last) = (before.map_or(now, |commands| commands.first_at), frame.to_owned());
         self.commanded.insert(guild, VoiceCommands { first_at, last, awaits_leave: false });
         if state.channel_id.is_some() {
             self.joined.insert(guild);
@@ -184,8 +184,10 @@ impl Calls {
         let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_str(data).ok()?;
         let mut states: Vec<&RawValue> =
             serde_json::from_str(fields.get("voice_states")?.get()).ok()?;
-        let (at, own) =
-            states.iter().enumerate().find_map(|(at, it)| Some((at, own_state(it.get(), bot)?)))?;
+        let (at, own) = states
+            .iter()
+            .enumerate()
+            .find_map(|(at, state)| Some((at, own_state(state.get(), bot)?)))?;
         if self.found(guild, own) == CallVerdict::Show {
             return None;
         }
@@ -234,7 +236,7 @@ pub(super) fn is_voice_command(frame: &str) -> bool {
 
 /// Whether a command joins a voice channel.
 pub(super) fn joins_call(frame: &str) -> bool {
-    voice_command(frame).is_some_and(|it| it.channel_id.is_some())
+    voice_command(frame).is_some_and(|state| state.channel_id.is_some())
 }
 
 fn voice_command(frame: &str) -> Option<VoiceState> {
@@ -243,7 +245,7 @@ fn voice_command(frame: &str) -> Option<VoiceState> {
         op: u64,
         d: VoiceState,
     }
-    serde_json::from_str(frame).ok().filter(|it: &Frame| it.op == 4).map(|it| it.d)
+    serde_json::from_str(frame).ok().filter(|frame: &Frame| frame.op == 4).map(|frame| frame.d)
 }
 
 /// The voice state in this data, if it is the bot's.
@@ -253,7 +255,7 @@ fn own_state(data: &str, bot: &str) -> Option<VoiceState> {
         user_id: &'a str,
     }
     let is_own = data.contains(bot)
-        && serde_json::from_str(data).is_ok_and(|it: Owned<'_>| it.user_id == bot);
+        && serde_json::from_str(data).is_ok_and(|state: Owned<'_>| state.user_id == bot);
     if is_own { serde_json::from_str(data).ok() } else { None }
 }
 
@@ -279,7 +281,7 @@ mod tests {
         assert_eq!(calls.command(GUILD, JOIN, now), Some(false));
 
         assert_eq!(
-            [LEFT, IN_CALL, LEFT].map(|it| calls.event(GUILD, it, "7", now)),
+            [LEFT, IN_CALL, LEFT].map(|state| calls.event(GUILD, state, "7", now)),
             [CallVerdict::Hide, CallVerdict::Show, CallVerdict::Show]
         );
     }
@@ -295,8 +297,8 @@ mod tests {
         let after = before + std::time::Duration::from_secs(1);
         calls.command(GUILD, JOIN, after);
 
-        let earlier = [IN_CALL, LEFT, IN_CALL].map(|it| calls.event(GUILD, it, "7", before));
-        let own = [IN_CALL, LEFT, IN_CALL].map(|it| calls.event(GUILD, it, "7", after));
+        let earlier = [IN_CALL, LEFT, IN_CALL].map(|state| calls.event(GUILD, state, "7", before));
+        let own = [IN_CALL, LEFT, IN_CALL].map(|state| calls.event(GUILD, state, "7", after));
 
         let rejoin = CallVerdict::Rejoin(JOIN.to_owned());
         assert_eq!(earlier, [rejoin, CallVerdict::Hide, CallVerdict::Hide]);

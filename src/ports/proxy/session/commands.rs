@@ -92,7 +92,8 @@ impl CommandQueues {
 
     /// Sends a command whose answer the process may wait for.
     pub(super) fn ask(&self, target: CommandTarget, frame: String) {
-        let is_for_members = serde_json::from_str(&frame).is_ok_and(|it: Value| it["op"] == 8);
+        let is_for_members =
+            serde_json::from_str(&frame).is_ok_and(|frame: Value| frame["op"] == 8);
         let has_asked =
             if is_for_members { &self.has_asked_for_members } else { &self.has_asked_for_more };
         has_asked.store(true, Relaxed);
@@ -104,7 +105,7 @@ impl CommandQueues {
         // A frame must fit one shard, even if a resharding switches before it is sent.
         let state = self.relay.state();
         let configs = [state.cluster_config(), state.config_of(ShardId(0).side())];
-        let shards_of = |guild| configs.map(|it| Some(shard_for_guild(guild, it?.total)));
+        let shards_of = |guild| configs.map(|config| Some(shard_for_guild(guild, config?.total)));
         for (guild, frame) in split_guilds(op, guilds, shards_of) {
             self.ask(CommandTarget::Guild(guild), frame);
         }
@@ -220,7 +221,8 @@ impl ShownPresence {
     /// The presence in the claim's IDENTIFY, or `default` if the IDENTIFY has none. A process that was connected before
     /// may have set another presence since, so this one then counts as shown already.
     pub(super) fn new(claim: &Claim, default: Option<&Value>, state: &State) -> Self {
-        let own = claim.process.presence.as_deref().and_then(|it| serde_json::from_str(it).ok());
+        let own =
+            claim.process.presence.as_deref().and_then(|text| serde_json::from_str(text).ok());
         let presence = own.and_then(of_identify).or_else(|| default.cloned());
         let mut new = Self::of(presence.unwrap_or_else(|| json!({})));
         if matches!(
@@ -247,12 +249,13 @@ impl ShownPresence {
     /// Sends the presence to each session that lacks it. If several bot shards share a shard, the lowest connected one
     /// sets its presence.
     pub(super) fn show(&mut self, own: BotShard, state: &State, commands: &CommandQueues) {
-        let is_connected =
-            |other| state.claims().of(other).is_some_and(|it| it.status == ClaimStatus::Connected);
+        let is_connected = |other| {
+            state.claims().of(other).is_some_and(|claim| claim.status == ClaimStatus::Connected)
+        };
         for (shard, shards, session) in sessions_of(own, state) {
             let key = state.key_of(shard);
-            let mut lower =
-                BotShard::of_shard(own.total, (shard.number(), shards)).take_while(|it| *it < own);
+            let mut lower = BotShard::of_shard(own.total, (shard.number(), shards))
+                .take_while(|other| *other < own);
             if self.shown.get(&key) != Some(session) && !lower.any(is_connected) {
                 self.shown.insert(key, session.clone());
                 commands.send(CommandTarget::Shard(key), self.frame.clone());

@@ -45,7 +45,8 @@ impl EndingSessions {
     pub async fn stop_events(&self, sessions: Vec<SessionId>) -> StoppedEvents {
         let stopped = self.stop_events_at_once(sessions);
         let mut all = self.0.subscribe();
-        let handled = all.wait_for(|all| stopped.own.iter().all(|it| all.get(it) != Some(&false)));
+        let handled =
+            all.wait_for(|all| stopped.own.iter().all(|session| all.get(session) != Some(&false)));
         drop(timeout(HANDLED_WITHIN, handled).await);
         stopped
     }
@@ -56,14 +57,15 @@ impl EndingSessions {
 
     /// Like [`Self::stop_events`], without the wait.
     pub fn stop_events_at_once(&self, sessions: Vec<SessionId>) -> StoppedEvents {
-        self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
+        self.0
+            .send_modify(|all| all.extend(sessions.iter().map(|session| (session.clone(), false))));
         StoppedEvents { all: self.clone(), own: sessions }
     }
 }
 
 impl Drop for StoppedEvents {
     fn drop(&mut self) {
-        self.all.0.send_modify(|all| self.own.iter().for_each(|it| _ = all.remove(it)));
+        self.all.0.send_modify(|all| self.own.iter().for_each(|session| _ = all.remove(session)));
     }
 }
 
@@ -104,8 +106,8 @@ impl BotSession<'_, '_> {
     pub(super) fn hangs_after(&self) -> Option<u64> {
         let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
         let mut displaced =
-            claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
-        if !self.is_hung() || displaced.any(|it| it.process.bot_shard.excludes(own)) {
+            claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Fallback);
+        if !self.is_hung() || displaced.any(|claim| claim.process.bot_shard.excludes(own)) {
             return None;
         }
         self.connection.dispatched.as_ref()?.last_sequence()

@@ -148,7 +148,7 @@ impl ShardFeed {
     /// Takes the missed changes, without those that the process was lent. `None` if it needs its guilds anew.
     pub(super) fn take_missed(&mut self) -> Option<Vec<WaitingEvent>> {
         let MissedChanges { mut events, are_all } = std::mem::take(&mut self.missed);
-        events.retain(|it| !self.early.contains(&it.position));
+        events.retain(|event| !self.early.contains(&event.position));
         are_all.then_some(events)
     }
 

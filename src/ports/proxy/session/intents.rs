@@ -37,7 +37,10 @@ impl IntentFilter {
 
     /// The parts of a guild whose changes the cluster gets, and the process does not.
     pub(super) fn unheard_parts(self) -> impl Iterator<Item = &'static str> {
-        PARTS.into_iter().filter(move |(_, it)| self.missing.contains(*it)).map(|(part, _)| part)
+        PARTS
+            .into_iter()
+            .filter(move |(_, intents)| self.missing.contains(*intents))
+            .map(|(part, _)| part)
     }
 
     /// A process gets a guild as it was before its waiting events, but gets no events for the `unheard_parts`. So this
@@ -68,8 +71,8 @@ impl IntentFilter {
             "GUILD_MEMBER_UPDATE" => data["user"]["id"] == bot,
             _ => {
                 let list = |key: &str| data[key].as_array().into_iter().flatten();
-                list("added_members").any(|it| it["user_id"] == bot)
-                    || list("removed_member_ids").any(|it| it == bot)
+                list("added_members").any(|member| member["user_id"] == bot)
+                    || list("removed_member_ids").any(|user_id| user_id == bot)
             }
         };
         matches!(name, "GUILD_MEMBER_UPDATE" | "THREAD_MEMBERS_UPDATE")
@@ -113,7 +116,9 @@ fn empty(message: &mut Map<String, Value>) {
             "embeds" | "attachments" | "components" => *value = json!([]),
             "message_snapshots" => {
                 let snapshots = value.as_array_mut().into_iter().flatten();
-                snapshots.filter_map(|it| it.get_mut("message")?.as_object_mut()).for_each(empty);
+                snapshots
+                    .filter_map(|snapshot| snapshot.get_mut("message")?.as_object_mut())
+                    .for_each(empty);
             }
             _ => {}
         }
@@ -175,7 +180,7 @@ mod tests {
                 &message.to_string(),
                 "7",
             );
-            hidden.map_or(message, |it| serde_json::from_str(&it).unwrap())["content"].clone()
+            hidden.map_or(message, |text| serde_json::from_str(&text).unwrap())["content"].clone()
         };
 
         assert_eq!(

@@ -105,8 +105,9 @@ mod tests {
         let repeated = WaitingEvent { is_repeated: true, ..first.clone() };
         let filter = InteractionFilter::new(now, true);
 
-        let dropped = [first, repeated]
-            .map(|it| filter.is_unanswerable(&it, r#"{"id":"0"}"#, now, &Interactions::default()));
+        let dropped = [first, repeated].map(|event| {
+            filter.is_unanswerable(&event, r#"{"id":"0"}"#, now, &Interactions::default())
+        });
 
         assert_eq!(dropped, [false, true]);
     }

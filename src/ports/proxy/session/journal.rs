@@ -331,7 +331,10 @@ mod tests {
             rig.journal.ping(rig.at(millis), false).expect("a ping is due");
         }
 
-        assert_eq!([2_099, 2_100].map(|it| rig.journal.is_stalled(rig.at(it))), [false, true]);
+        assert_eq!(
+            [2_099, 2_100].map(|milliseconds| rig.journal.is_stalled(rig.at(milliseconds))),
+            [false, true]
+        );
         rig.ping(3_000);
         assert!(!rig.journal.is_stalled(rig.at(9_000)));
     }

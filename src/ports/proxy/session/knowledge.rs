@@ -135,13 +135,13 @@ impl ProcessKnowledge {
             !matches!(event.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE" | "INTERACTION_CREATE");
         needs_guild
             && self.gets_guilds()
-            && event.guild.is_some_and(|it| !self.guilds.is_available(it))
+            && event.guild.is_some_and(|guild| !self.guilds.is_available(guild))
     }
 
     /// discord.js handles no event for 15 s while it waits for guilds that READY has named. So the guilds of the `late`
     /// shards are reported as an outage.
     pub(super) fn postpone_guilds(&mut self, late: &[ShardId], shards: ShardTotal) -> Vec<Effect> {
-        let guilds = self.guilds.postpone(|it| late.contains(&shard_for_guild(it, shards)));
+        let guilds = self.guilds.postpone(|guild| late.contains(&shard_for_guild(guild, shards)));
         if !self.gets_guilds() || !self.library.tells_outages_apart() {
             return Vec::new();
         }

@@ -113,7 +113,7 @@ impl Loads {
     /// Asks for the next guilds, unless enough are waiting to be written.
     fn ask(&mut self, relay: &Relay, set: ShardSet, with_members: bool, intents: IntentFilter) {
         let Some(load) =
-            self.load.as_mut().filter(|it| it.reading.is_none() && it.read.len() < BATCH)
+            self.load.as_mut().filter(|load| load.reading.is_none() && load.read.len() < BATCH)
         else {
             return;
         };
@@ -177,7 +177,7 @@ impl BotSession<'_, '_> {
         {
             self.end_load(&load);
             self.start_loaded();
-            self.release_commands(|it| it == load.shard);
+            self.release_commands(|shard| shard == load.shard);
         }
         self.go_live_if_loaded();
     }
@@ -230,7 +230,7 @@ impl BotSession<'_, '_> {
             _ => "the shards' owners",
         };
         let bot_shard = self.claim.process.bot_shard;
-        let shards: Vec<_> = self.subscriptions.lacking_guilds().map(|it| it.0).collect();
+        let shards: Vec<_> = self.subscriptions.lacking_guilds().map(|shard| shard.0).collect();
         warn!(%bot_shard, ?shards, waits_for, "a process of the bot has not received all its guilds yet");
     }
 
@@ -248,7 +248,8 @@ impl BotSession<'_, '_> {
         if listed().count() + left_out < if is_late { 1 } else { listings.len() } {
             return Ok(());
         }
-        let own = listed().find(|it| !it.ready.is_empty()).map(|it| it.ready.clone());
+        let own =
+            listed().find(|listing| !listing.ready.is_empty()).map(|listing| listing.ready.clone());
         let Some(discords) = own.or_else(|| self.loads.other_ready(&self.gateway.relay)) else {
             return Ok(());
         };
@@ -261,7 +262,7 @@ impl BotSession<'_, '_> {
         let (state, mut guilds) = (self.gateway.relay.state(), Vec::new());
         for (shard, listing) in &listings {
             match listing {
-                Some(listing) => guilds.extend(listing.guilds.iter().map(|it| it.guild)),
+                Some(listing) => guilds.extend(listing.guilds.iter().map(|guild| guild.guild)),
                 None => guilds.extend(self.counted_guilds(*shard, &state)),
             }
         }
@@ -296,7 +297,8 @@ impl BotSession<'_, '_> {
     fn counted_guilds(&self, shard: ShardId, state: &State) -> Vec<GuildId> {
         let bot_shard = self.claim.process.bot_shard;
         warn!(%bot_shard, shard = shard.0, "the shard's owner has not listed its guilds, so they are unavailable to the bot until it does");
-        let counted = state.guild_counts().get(&shard).into_iter().flat_map(|it| it.guilds());
+        let counted =
+            state.guild_counts().get(&shard).into_iter().flat_map(|counts| counts.guilds());
         counted.map(|size| size.guild).filter(|guild| bot_shard.has(*guild)).collect()
     }
 
@@ -323,7 +325,9 @@ impl BotSession<'_, '_> {
             }
             return true;
         }
-        let Some(load) = self.loads.load.take_if(|it| it.reading.is_none()) else { return false };
+        let Some(load) = self.loads.load.take_if(|load| load.reading.is_none()) else {
+            return false;
+        };
         if self.life.is_live() {
             self.loads.written.push_back((self.progress.journal().position(), load));
         } else {
@@ -352,19 +356,21 @@ impl BotSession<'_, '_> {
         let missed = self.subscriptions.take_missed(shard);
         missed.iter().flatten().for_each(|event| self.write_missed(shard, event));
         let is_anew = self.life.is_live() && missed.is_none();
-        let ids = || guilds.iter().map(|it| it.guild).collect();
+        let ids = || guilds.iter().map(|guild| guild.guild).collect();
         self.share(shard, || UpdateContent::Guilds { guilds: ids(), is_anew });
         let present = guilds.iter().map(|listed| listed.guild);
         let leaves = self.knowledge.keep_guilds(shard, self.shards, present, missed.is_none());
         self.apply(leaves);
         let lacks = |guild| missed.is_none() || !self.knowledge.is_available(guild);
         let unread =
-            guilds.into_iter().filter(|it| self.knowledge.gets_guilds() && lacks(it.guild));
-        let unread: VecDeque<_> = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
+            guilds.into_iter().filter(|guild| self.knowledge.gets_guilds() && lacks(guild.guild));
+        let unread: VecDeque<_> =
+            unread.filter_map(|guild| Some((guild.guild, guild.before?))).collect();
         // Each waiting change has a sequence of its own. The other guilds share the one after the last event.
         let sequences = || unread.iter().map(|(_, before)| *before);
-        let unchanged =
-            sequences().max().filter(|last| sequences().filter(|it| it == last).count() > 1);
+        let unchanged = sequences()
+            .max()
+            .filter(|last| sequences().filter(|sequence| sequence == last).count() > 1);
         let key = self.set.key(shard);
         self.members.old_lists.show(unread.iter().map(|&(guild, before)| {
             (guild, ListPoint { key, before, has_changes: Some(before) != unchanged })

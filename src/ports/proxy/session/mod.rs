@@ -253,7 +253,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             self.note_guilds();
             std::mem::take(&mut self.connection.commands)
                 .into_iter()
-                .for_each(|it| self.command(it));
+                .for_each(|command| self.command(command));
         }
         // After a handover the loop runs again, so that the process can assist.
         loop {
@@ -284,7 +284,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
                     is_check = true;
                     self.check_periodically()
                 }
-                message = self.connection.socket.receive() => message.map(|it| self.take_from_bot(it)).map_err(Interruption::Disconnected),
+                message = self.connection.socket.receive() => message.map(|message| self.take_from_bot(message)).map_err(Interruption::Disconnected),
                 Some(command) = shared_command(&mut self.connection.client) => {
                     self.command(match command {
                         SharedCommand::Presence(presence) => Command::Presence(presence),
@@ -426,7 +426,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             Some(Demand::Takeover | Demand::Spares { .. })
                 if self
                     .role()
-                    .is_some_and(|it| it.gives_way_among(&self.gateway.relay.claims())) =>
+                    .is_some_and(|role| role.gives_way_among(&self.gateway.relay.claims())) =>
             {
                 return Err(Interruption::Outranked);
             }
@@ -481,8 +481,10 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
         self.old_calls.follow(self.claim.process.bot_shard, &state, &self.gateway.relay);
         if self.reports.is_empty() {
-            let is_resumable =
-                state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
+            let is_resumable = state
+                .claims()
+                .of(self.claim.process.bot_shard)
+                .is_some_and(|claim| claim.is_resumable);
             if !is_resumable && self.is_ready() {
                 self.report(ClaimChange::Resumable);
             }

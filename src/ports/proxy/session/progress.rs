@@ -211,14 +211,15 @@ impl ReadProgress {
     pub(super) fn pong(&mut self, payload: &[u8], now: Instant) -> Vec<WrittenEvent> {
         self.read_at = now;
         self.journal.pong(payload, now);
-        while let Some(ping) = self.pings.pop_front_if(|it| self.journal.has_read(it.position)) {
+        while let Some(ping) = self.pings.pop_front_if(|ping| self.journal.has_read(ping.position))
+        {
             let growth = if ping.follows_guild { ping.written_bytes - self.read_bytes } else { 0 };
             let grown = self.guild_window + growth;
             let window = if now < ping.at + READS_WITHIN { grown } else { self.guild_window / 2 };
             self.guild_window = window.clamp(GUILD_BYTES_MIN, UNREAD_BYTES_MAX);
             self.read_bytes = ping.written_bytes;
         }
-        if let Some(probe) = self.probe.take_if(|it| self.journal.has_read(it.position)) {
+        if let Some(probe) = self.probe.take_if(|probe| self.journal.has_read(probe.position)) {
             self.outlived = probe.read;
         }
         self.journal.handled()
@@ -264,7 +265,7 @@ impl ReadProgress {
     }
 
     fn pinged_bytes(&self) -> u64 {
-        self.pings.back().map_or(self.read_bytes, |it| it.written_bytes)
+        self.pings.back().map_or(self.read_bytes, |ping| ping.written_bytes)
     }
 
     fn transmit(&mut self, name: &str, payload: String, now: Instant) -> Transmit {
@@ -324,7 +325,7 @@ mod tests {
             progress.set_waiting(is_waiting);
             let checks = (1..=100).map(|nth| began + Duration::from_millis(100) * nth);
             checks
-                .filter_map(|now| progress.ping(false, now).map(|it| progress.pong(&it, now)))
+                .filter_map(|now| progress.ping(false, now).map(|ping| progress.pong(&ping, now)))
                 .count()
         };
 

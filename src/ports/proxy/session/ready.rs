@@ -47,7 +47,7 @@ impl BotSession<'_, '_> {
             is_stalled: self.progress.journal().is_stalled(now),
             needs_events: self.commands.has_asked_for_more()
                 || self.commands.has_asked_for_members() && self.subscriptions.delays_members()
-                || self.subscriptions.unwritten_guilds().any(|it| self.knowledge.awaits(it)),
+                || self.subscriptions.unwritten_guilds().any(|guild| self.knowledge.awaits(guild)),
             awaits_members: self.members.old_lists.are_awaited(),
         };
         if let Some(end) = self.life.follow_wait(facts, now) {
@@ -96,7 +96,7 @@ impl BotSession<'_, '_> {
     pub(super) fn has_predecessor(&self) -> bool {
         let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
         let mut displaced =
-            claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
-        displaced.any(|it| it.process.bot_shard.excludes(own))
+            claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Fallback);
+        displaced.any(|claim| claim.process.bot_shard.excludes(own))
     }
 }

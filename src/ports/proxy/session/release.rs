@@ -88,7 +88,7 @@ impl BotSession<'_, '_> {
                 EndStep::Leave => {
                     info!(%bot_shard, "a process of the bot has ended its session");
                     self.connection.socket.disconnect();
-                    self.role().inspect(|it| it.leave(Departure::Logout));
+                    self.role().inspect(|role| role.leave(Departure::Logout));
                     if self.awaits_successor() && !self.life.is_ending() {
                         self.wait_for_return(Departure::Logout, None).await;
                     } else {
@@ -122,7 +122,7 @@ impl BotSession<'_, '_> {
             self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
         }
         if end == BotDisconnect::Gone && !self.connection.socket.has_close_frame {
-            self.role().inspect(|it| it.note_crash());
+            self.role().inspect(|role| role.note_crash());
         }
         self.connection.close(&end).await;
     }
@@ -206,7 +206,9 @@ impl BotSession<'_, '_> {
     fn report_broken_again(&mut self) {
         let claims = self.gateway.relay.claims();
         let claim = claims.with_ticket(self.ticket.ticket);
-        if self.reports.is_empty() && claim.is_some_and(|it| it.status == ClaimStatus::Connected) {
+        if self.reports.is_empty()
+            && claim.is_some_and(|claim| claim.status == ClaimStatus::Connected)
+        {
             self.report(ClaimChange::Broken);
         }
     }
@@ -220,7 +222,7 @@ impl BotSession<'_, '_> {
         let Some(read) = read else { return self.end_claim(LastMessage::Release).await };
         self.subscriptions.handle(read);
         // The process has not got these, so even interactions must come again.
-        self.progress.remove_if(|it| it.is_early);
+        self.progress.remove_if(|event| event.is_early);
         self.subscriptions.rewind_to_handled();
         let is_resumable = self.confirm(LastMessage::Release).await == 0;
         self.commit(ClaimChange::Release { is_resumable }).await;
@@ -238,7 +240,7 @@ impl BotSession<'_, '_> {
         self.confirm(last).await;
         if self.connection.accepted.stop.run_until_cancelled(self.ticket.end()).await.is_some() {
             let mut calls = self.knowledge.calls_mut().joined();
-            calls.retain(|it| !lasting.contains(it));
+            calls.retain(|guild| !lasting.contains(guild));
             self.gateway.relay.leave_calls(calls);
         }
     }
@@ -258,12 +260,13 @@ impl BotSession<'_, '_> {
     /// Ends the channels on which an assisting process has nothing more to do. Returns whether any channel remains.
     pub(super) fn keeps_assisting(&mut self) -> bool {
         let now = Instant::now();
-        let has_unhandled = |shard| self.progress.journal().unhandled().any(|it| it.shard == shard);
+        let has_unhandled =
+            |shard| self.progress.journal().unhandled().any(|event| event.shard == shard);
         for shard in self.subscriptions.relieved(has_unhandled, now) {
-            let read = self.progress.remove_read_if(now, |it| it.shard == shard);
+            let read = self.progress.remove_read_if(now, |event| event.shard == shard);
             self.subscriptions.handle(read);
             // The process may never read its other events. They stay unacknowledged, so the owner takes them back.
-            self.progress.remove_if(|it| it.shard == shard);
+            self.progress.remove_if(|event| event.shard == shard);
             self.subscriptions.acknowledge(shard, now);
             self.detach(shard);
         }
@@ -300,7 +303,7 @@ impl BotSession<'_, '_> {
     /// Counts the unhandled events that can't be sent again, because their shard has moved. Returns their number.
     fn count_gone(&self) -> u64 {
         let unhandled = self.progress.journal().unhandled();
-        let gone = unhandled.filter(|it| self.subscriptions.is_gone(it)).count() as u64;
+        let gone = unhandled.filter(|event| self.subscriptions.is_gone(event)).count() as u64;
         if gone > 0 {
             let backlogs = self.gateway.relay.backlogs();
             backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Moved, gone);
@@ -312,7 +315,7 @@ impl BotSession<'_, '_> {
     async fn confirm(&mut self, last: LastMessage) -> u64 {
         // Interactions that have overtaken other events may be answered by now. So all early events count as handled, and
         // no other process gets them.
-        let early = self.progress.remove_if(|it| it.is_early);
+        let early = self.progress.remove_if(|event| event.is_early);
         self.subscriptions.handle(early);
         self.subscriptions.forget_events();
         let late = Instant::now() + self.confirmed_within();
@@ -348,7 +351,8 @@ impl BotSession<'_, '_> {
         let (state, is_stopping) = (relay.state(), self.connection.accepted.stop.is_cancelled());
         // A node stops its own shards first, and they have had their acknowledgements.
         let has_stopped = |shard: ShardId| {
-            is_stopping && state.shards().get(&shard).is_some_and(|it| it.is_owned_by(relay.me()))
+            is_stopping
+                && state.shards().get(&shard).is_some_and(|shard| shard.is_owned_by(relay.me()))
         };
         self.subscriptions.release(last, has_stopped, Instant::now())
     }

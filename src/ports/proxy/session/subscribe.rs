@@ -80,7 +80,7 @@ impl BotSession<'_, '_> {
         // A shard may have moved before the claim became resumable, and its owner may then have dropped events. So the
         // channels above end under the old value of `are_kept`, which marks that possible gap.
         self.subscriptions.are_kept =
-            state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
+            state.claims().of(self.claim.process.bot_shard).is_some_and(|claim| claim.is_resumable);
         self.warn_of_slow_load(Instant::now());
     }
 
@@ -122,7 +122,9 @@ impl BotSession<'_, '_> {
     fn listed(&mut self, shard: ShardId, listing: Listing) {
         self.learn_bot(&listing.ready);
         let Some(known) = self.subscriptions.listed(shard, listing) else { return };
-        known.iter().for_each(|it| self.knowledge.add_guild(it.guild, it.before.is_some()));
+        known
+            .iter()
+            .for_each(|guild| self.knowledge.add_guild(guild.guild, guild.before.is_some()));
         if self.life.is_live() {
             self.start_loaded();
         }
@@ -146,7 +148,8 @@ impl BotSession<'_, '_> {
         } else {
             self.subscriptions.switch_to(self.claim.process.bot_shard.shards(config.total));
         }
-        let before = state.resharding().former.last().map_or(config.intents, |it| it.intents);
+        let before =
+            state.resharding().former.last().map_or(config.intents, |config| config.intents);
         if self.claim.process.intents & config.intents & !before & CACHED.bits() != 0 {
             let loading = self.subscriptions.ask_for_guilds();
             self.release_commands(|shard| !loading.contains(&shard));
@@ -176,5 +179,5 @@ pub(super) fn awaits_intent(
 ) -> bool {
     let Command::Guild { guild, frame } = command else { return false };
     process.intents & !gateway.intents() & Intents::GUILD_MEMBERS.bits() != 0
-        && MemberRequest::read(*guild, frame).is_some_and(|it| it.is_for_all())
+        && MemberRequest::read(*guild, frame).is_some_and(|request| request.is_for_all())
 }

@@ -17,13 +17,13 @@ use apolo_shards::bot::Event;
 impl BotSession<'_, '_> {
     /// The connection's role among the clients of its start. `None` unless the scripts have named the start.
     pub(super) fn role(&self) -> Option<ClientRole> {
-        self.connection.client.as_ref().map(|it| it.role.clone())
+        self.connection.client.as_ref().map(|client| client.role.clone())
     }
 
     /// Whether to keep the claim until another client of the start asks for it. A free claim would return to a deploy's
     /// old process.
     pub(super) fn awaits_successor(&self) -> bool {
-        self.role().is_some_and(|it| it.awaits_successor(&self.gateway.relay.claims()))
+        self.role().is_some_and(|role| role.awaits_successor(&self.gateway.relay.claims()))
     }
 
     /// The extra clients must not go without events while the main client has no connection. Passes the waiting events on
@@ -53,7 +53,7 @@ impl BotSession<'_, '_> {
     /// The successor must not get again what it has got as an extra client, so those events count as handled. Returns
     /// `false` if there is no such successor.
     pub(super) fn settle_for_successor(&mut self) -> bool {
-        let is_covered = self.role().is_some_and(|it| it.is_covered());
+        let is_covered = self.role().is_some_and(|role| role.is_covered());
         if is_covered {
             self.subscriptions.handle(self.progress.remove_if(|_| true));
             self.subscriptions.skip(std::mem::take(&mut self.passed_on));
@@ -74,9 +74,10 @@ impl BotSession<'_, '_> {
         for (guild, frame) in role.take_calls() {
             self.knowledge.calls_mut().command(guild, &frame, now);
         }
-        let handover = role.take_handover().filter(|it| has_guilds && it.set == self.set);
+        let handover =
+            role.take_handover().filter(|handover| has_guilds && handover.set == self.set);
         let state = self.gateway.relay.state();
-        for (shard, written) in handover.into_iter().flat_map(|it| it.written) {
+        for (shard, written) in handover.into_iter().flat_map(|handover| handover.written) {
             let owner = state.shards().get(&shard).and_then(Shard::assignment);
             self.subscriptions.continue_with_guilds(shard, written, owner);
         }

@@ -75,8 +75,8 @@ impl BotSession<'_, '_> {
         let is_assisting = self.life.is_assisting();
         self.needs_acknowledgement = is_assisting || self.subscriptions.any_needs_acknowledgement();
         if self.needs_acknowledgement {
-            let read = self.progress.remove_outlived_if(|it| {
-                is_assisting || self.subscriptions.needs_acknowledgement(it.shard)
+            let read = self.progress.remove_outlived_if(|event| {
+                is_assisting || self.subscriptions.needs_acknowledgement(event.shard)
             });
             self.subscriptions.handle(read);
             self.acknowledge_progress();
@@ -137,7 +137,7 @@ impl BotSession<'_, '_> {
         let UpdateContent::Event(event) = content else { return };
         let own = self.claim.process.bot_shard;
         let is_known_guild = event.name.as_str() == "GUILD_CREATE"
-            && event.guild.is_some_and(|it| self.knowledge.is_available(it));
+            && event.guild.is_some_and(|guild| self.knowledge.is_available(guild));
         if BotShard::of_event(own.total, event.guild, (shard, shards)) == own && !is_known_guild {
             self.write_past_event(shard, &event);
         }

@@ -112,23 +112,26 @@ impl SupervisedConnections {
     /// When the oldest unanswered ping was sent, on the connections of this start.
     pub fn unanswered_since(&self, start: &BotStart) -> Option<Instant> {
         let known = self.known.lock().unpoisoned();
-        let own = known.iter().filter(|it| start.has_connection(it));
-        own.filter_map(|it| it.answers.state().unanswered_since()).min()
+        let own = known.iter().filter(|connection| start.has_connection(connection));
+        own.filter_map(|connection| connection.answers.state().unanswered_since()).min()
     }
 
     /// Asks the gateway to ping these sessions. The returned function says whether all of them have answered since.
     pub fn ask_for_pongs(&self, sessions: &[SessionId]) -> impl Fn() -> bool + use<> {
         let known = self.known.lock().unpoisoned();
-        let own = known.iter().filter(|it| sessions.contains(&it.session));
-        let asked: Vec<_> = own.map(|it| it.answers.clone()).collect();
-        asked.iter().for_each(|it| it.owes_pong.store(true, Relaxed));
+        let own = known.iter().filter(|connection| sessions.contains(&connection.session));
+        let asked: Vec<_> = own.map(|connection| connection.answers.clone()).collect();
+        asked.iter().for_each(|answers| answers.owes_pong.store(true, Relaxed));
         move || !asked.iter().any(PingAnswers::owes_pong)
     }
 
     /// For how long a process that is still connected has owed an answer.
     pub fn longest_silence(&self, now: Instant) -> Option<Duration> {
         let known = self.known.lock().unpoisoned();
-        let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
+        let open = known
+            .iter()
+            .map(|connection| connection.answers.state())
+            .filter(|state| state.is_open());
         Some(now - open.filter_map(PingState::unanswered_since).min()?)
     }
 
@@ -147,18 +150,18 @@ impl SupervisedConnections {
     /// Whether the library of a process that is still connected answers no ping.
     pub fn has_ignored_pings(&self) -> bool {
         let known = self.known.lock().unpoisoned();
-        known
-            .iter()
-            .any(|it| it.answers.ignores_pings.load(Relaxed) && it.answers.state().is_open())
+        known.iter().any(|connection| {
+            connection.answers.ignores_pings.load(Relaxed) && connection.answers.state().is_open()
+        })
     }
 
     /// The numbers of the bot shards that have had a connection here, and have none now.
     pub fn closed(&self, total: ShardTotal) -> BTreeSet<u32> {
         let known = self.known.lock().unpoisoned();
         let [open, closed] = [true, false].map(|is_open| {
-            let own = known.iter().filter(|it| it.bot_shard.total == total);
-            let such = own.filter(|it| it.answers.state().is_open() == is_open);
-            such.map(|it| it.bot_shard.index).collect::<BTreeSet<_>>()
+            let own = known.iter().filter(|connection| connection.bot_shard.total == total);
+            let such = own.filter(|connection| connection.answers.state().is_open() == is_open);
+            such.map(|connection| connection.bot_shard.index).collect::<BTreeSet<_>>()
         });
         &closed - &open
     }
@@ -220,14 +223,14 @@ impl SupervisedConnections {
     pub fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
         self.note_signal(shard, Instant::now());
         let (bar, mut bars) = (Arc::new(ClaimBar { shard, start }), self.bars.lock().unpoisoned());
-        bars.retain(|it| it.strong_count() > 0);
+        bars.retain(|bar| bar.strong_count() > 0);
         bars.push(Arc::downgrade(&bar));
         bar
     }
 
     pub(super) fn is_barred(&self, wanted: BotShard, start: Option<StartId>) -> bool {
         self.bars.lock().unpoisoned().iter().filter_map(Weak::upgrade).any(|bar| {
-            bar.shard.is_none_or(|it| it == wanted)
+            bar.shard.is_none_or(|shard| shard == wanted)
                 && bar.start.zip(start).is_none_or(|(barred, own)| barred == own)
         })
     }
@@ -243,9 +246,12 @@ impl SupervisedConnections {
         self.name(process, start);
         let (bot_shard, session) = (process.bot_shard, process.session.clone());
         let mut known = self.known.lock().unpoisoned();
-        known.retain(|it| match it.answers.state() {
-            PingState::Closed(_) => !it.bot_shard.excludes(bot_shard),
-            _ => it.session != session && !Arc::ptr_eq(&it.answers.state, &answers.state),
+        known.retain(|connection| match connection.answers.state() {
+            PingState::Closed(_) => !connection.bot_shard.excludes(bot_shard),
+            _ => {
+                connection.session != session
+                    && !Arc::ptr_eq(&connection.answers.state, &answers.state)
+            }
         });
         let (began, answers) = (Instant::now(), answers.clone());
         known.push(KnownConnection { bot_shard, session, start, began, answers });
@@ -254,7 +260,10 @@ impl SupervisedConnections {
     /// Stops watching a connection that has become an extra client, because an extra client's silence holds no event
     /// back.
     pub(super) fn forget(&self, answers: &PingAnswers) {
-        self.known.lock().unpoisoned().retain(|it| !Arc::ptr_eq(&it.answers.state, &answers.state));
+        self.known
+            .lock()
+            .unpoisoned()
+            .retain(|connection| !Arc::ptr_eq(&connection.answers.state, &answers.state));
     }
 }
 
@@ -372,7 +381,7 @@ mod tests {
 
         all.note_overflow(now);
 
-        let shown = [9, 10].map(|it| all.has_overflowed(now + Duration::from_mins(it)));
+        let shown = [9, 10].map(|minutes| all.has_overflowed(now + Duration::from_mins(minutes)));
         assert_eq!(shown, [true, false]);
     }
 
@@ -395,8 +404,8 @@ mod tests {
 
         let bar = all.bar(Some(own), Some(StartId(1)));
 
-        assert_eq!([own, other].map(|it| all.is_barred(it, None)), [true, false]);
-        assert_eq!([1, 2].map(|it| all.is_barred(own, Some(StartId(it)))), [true, false]);
+        assert_eq!([own, other].map(|bot_shard| all.is_barred(bot_shard, None)), [true, false]);
+        assert_eq!([1, 2].map(|id| all.is_barred(own, Some(StartId(id)))), [true, false]);
         drop(bar);
         assert!(!all.is_barred(own, None));
     }

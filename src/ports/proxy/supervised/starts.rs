@@ -113,16 +113,18 @@ impl SupervisedConnections {
     /// Registers a start. Call this before its process runs, because all sessions that exist now count as those of other
     /// starts.
     pub fn add_start(&self, start: &Arc<BotStart>, claims: &Claims) {
-        let waiting = claims.waiting().iter().map(|it| &it.process);
-        let processes = claims.granted().map(|it| &it.process).chain(waiting);
-        let mut older: HashSet<_> = processes.map(|it| it.session.clone()).collect();
+        let waiting = claims.waiting().iter().map(|claim| &claim.process);
+        let processes = claims.granted().map(|claim| &claim.process).chain(waiting);
+        let mut older: HashSet<_> = processes.map(|process| process.session.clone()).collect();
         // These may not be committed yet.
-        older.extend(self.known.lock().unpoisoned().iter().map(|it| it.session.clone()));
+        older.extend(
+            self.known.lock().unpoisoned().iter().map(|connection| connection.session.clone()),
+        );
         *start.foreign.lock().unpoisoned() = older;
         // A new process does not wait to repeat the requests of an earlier one.
         *self.retries_at.lock().unpoisoned() = None;
         let mut starts = self.starts.lock().unpoisoned();
-        starts.retain(|it| it.strong_count() > 0);
+        starts.retain(|start| start.strong_count() > 0);
         starts.push(Arc::downgrade(start));
     }
 
@@ -135,11 +137,12 @@ impl SupervisedConnections {
 
     /// Whether a connection of this start has asked for a bot shard.
     pub fn has_identified(&self, start: &BotStart) -> bool {
-        self.known.lock().unpoisoned().iter().any(|it| start.has_connection(it))
+        self.known.lock().unpoisoned().iter().any(|connection| start.has_connection(connection))
     }
 
     pub(in crate::proxy) fn knows(&self, id: StartId) -> bool {
-        self.starts().iter().any(|it| it.id == id) && !is_planted(PlantedFault::UnnamedProcess)
+        self.starts().iter().any(|start| start.id == id)
+            && !is_planted(PlantedFault::UnnamedProcess)
     }
 
     /// A connection has named its start, so its session counts as foreign for every other start.
@@ -158,7 +161,7 @@ impl SupervisedConnections {
     }
 
     pub(in crate::proxy) fn note_crash_on_repeats(&self, process: &BotProcess) {
-        for start in self.starts().iter().filter(|it| it.has(process)) {
+        for start in self.starts().iter().filter(|start| start.has(process)) {
             start.has_crashed_on_repeats.store(true, Relaxed);
             // `repeat_at` is when the event was written, but a slow process may have read it much later. So the time
             // begins anew at the crash, for `has_repeated_event`.
@@ -191,13 +194,18 @@ impl SupervisedConnections {
         wanted: BotShard,
         claims: &Claims,
     ) -> bool {
-        let later = self.starts().into_iter().map(|it| Some(it.id)).skip_while(|it| *it != start);
-        let later: Vec<_> = later.skip(1).filter(|it| !self.is_barred(wanted, *it)).collect();
-        let taking = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Takeover);
-        let taking = taking.map(|it| &it.process).filter(|it| it.bot_shard.excludes(wanted));
+        let later =
+            self.starts().into_iter().map(|start| Some(start.id)).skip_while(|id| *id != start);
+        let later: Vec<_> = later.skip(1).filter(|id| !self.is_barred(wanted, *id)).collect();
+        let taking =
+            claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Takeover);
+        let taking =
+            taking.map(|claim| &claim.process).filter(|process| process.bot_shard.excludes(wanted));
         let known = self.known.lock().unpoisoned();
-        claims.rivals(wanted).map(|it| &it.process).chain(taking).any(|rival| {
-            known.iter().any(|it| later.contains(&it.start) && it.session == rival.session)
+        claims.rivals(wanted).map(|claim| &claim.process).chain(taking).any(|rival| {
+            known.iter().any(|connection| {
+                later.contains(&connection.start) && connection.session == rival.session
+            })
         })
     }
 

@@ -66,7 +66,7 @@ struct WaitingCrashes {
 impl WaitingCrashes {
     fn withheld(&self, now: Instant) -> Option<WithheldCommands> {
         let is_over = self.counted_at.is_some_and(|at| now >= at + ALL_WITHHELD_FOR);
-        self.withheld.filter(|it| *it == WithheldCommands::Unheld || !is_over)
+        self.withheld.filter(|withheld| *withheld == WithheldCommands::Unheld || !is_over)
     }
 
     /// Whether a command that a process got `at` that time may have caused its end.
@@ -87,13 +87,13 @@ impl WaitingCrashes {
 
     fn note_work(&mut self, connected_at: Instant) {
         if self.is_later(connected_at) {
-            self.withheld.take_if(|it| *it == WithheldCommands::Unheld);
+            self.withheld.take_if(|withheld| *withheld == WithheldCommands::Unheld);
         }
     }
 
     fn note_deploy(&mut self, now: Instant) {
         self.ended_at = Some(now);
-        self.withheld.take_if(|it| *it == WithheldCommands::All);
+        self.withheld.take_if(|withheld| *withheld == WithheldCommands::All);
     }
 
     fn is_later(&self, connected_at: Instant) -> bool {
@@ -156,7 +156,7 @@ impl SupervisedConnections {
     }
 
     pub(in crate::proxy) fn note_waiting_command(&self, process: &BotProcess, now: Instant) {
-        for start in self.starts().iter().filter(|it| it.has(process)) {
+        for start in self.starts().iter().filter(|start| start.has(process)) {
             *start.waiting_command_at.lock().unpoisoned() = Some(now);
         }
     }
@@ -190,7 +190,7 @@ impl SupervisedConnections {
     /// Whether a request for Discord's API has come since this process was started. Libraries send one when they log in.
     pub(in crate::proxy) fn uses_api(&self, process: &BotProcess) -> bool {
         let Some(at) = *self.waiting.api_used_at.lock().unpoisoned() else { return false };
-        self.starts().iter().filter(|it| it.has(process)).all(|it| it.began <= at)
+        self.starts().iter().filter(|start| start.has(process)).all(|start| start.began <= at)
     }
 
     /// Counts a process that bypasses the API, until the result is dropped.
@@ -264,7 +264,7 @@ mod tests {
         let mut rig = Rig::after_crashes(0);
         let connections = [rig.connect(), rig.connect()];
 
-        let counted = connections.map(|it| rig.crash(it, SECOND));
+        let counted = connections.map(|process| rig.crash(process, SECOND));
 
         assert_eq!(counted, [Some(Unheld), None]);
     }
@@ -276,7 +276,10 @@ mod tests {
         rig.crashes.ended_at = Some(rig.now);
         let next = rig.connect();
 
-        assert_eq!([signalled, next].map(|it| rig.crash(it, SECOND)), [None, Some(Unheld)]);
+        assert_eq!(
+            [signalled, next].map(|process| rig.crash(process, SECOND)),
+            [None, Some(Unheld)]
+        );
     }
 
     #[test]

@@ -78,14 +78,14 @@ impl AddressBan {
             }
             _ => {
                 self.cooldowns.accepted(key, sent);
-                self.series.take_if(|it| it.since <= sent);
+                self.series.take_if(|series| series.since <= sent);
                 return kind;
             }
         };
         let was_probe = self.cooldowns.of(key, now).is_some();
         let until = now + millis(retry_ms);
         self.cooldowns.refused(key, until, now);
-        self.series.take_if(|it| now > it.until + SERIES_GAP_MAX);
+        self.series.take_if(|series| now > series.until + SERIES_GAP_MAX);
         let series =
             self.series.get_or_insert(RefusalSeries { since: now, until, has_page: false });
         series.until = series.until.max(until);
@@ -96,7 +96,9 @@ impl AddressBan {
 
     /// How long the ban lasts, unless a request was accepted since it began. Brief global 429s are no ban.
     pub(in crate::rest_limit) fn left(&self, now: Instant) -> Option<Duration> {
-        self.series.filter(|it| it.has_page || it.until - it.since >= GLOBAL_IS_BAN_AFTER)?;
+        self.series.filter(|series| {
+            series.has_page || series.until - series.since >= GLOBAL_IS_BAN_AFTER
+        })?;
         self.cooldowns
             .address_cooldown_until()
             .filter(|until| *until > now)

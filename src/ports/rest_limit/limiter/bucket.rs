@@ -95,7 +95,9 @@ impl Bucket {
     }
 
     fn has_other_fields(&self, key: RequestKey) -> bool {
-        self.window.as_ref().is_some_and(|it| it.last.key.detail.fields != key.detail.fields)
+        self.window
+            .as_ref()
+            .is_some_and(|window| window.last.key.detail.fields != key.detail.fields)
     }
 
     /// Counts a request that Discord may have counted, although no headers say so.

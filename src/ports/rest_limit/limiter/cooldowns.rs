@@ -100,7 +100,7 @@ impl Cooldowns {
     /// Notes that a request is sent, which may be a probe.
     pub(super) fn grant(&mut self, key: RequestKey, now: Instant) {
         if let Some((covered, cooldown)) =
-            self.narrowest(key, now).filter(|(_, it)| it.refusals > 1)
+            self.narrowest(key, now).filter(|(_, cooldown)| cooldown.refusals > 1)
         {
             self.all.insert(covered, Cooldown { probed: now, ..cooldown });
             self.budget.spend(now);
@@ -134,7 +134,9 @@ impl Cooldowns {
 
     /// The end of the guess that no request from this address is accepted.
     pub(super) fn address_cooldown_until(&self) -> Option<Instant> {
-        self.all.get(&Reach::Address.around(RequestKey::blank(Caller::Bot))).map(|it| it.until)
+        self.all
+            .get(&Reach::Address.around(RequestKey::blank(Caller::Bot)))
+            .map(|cooldown| cooldown.until)
     }
 
     /// The refused requests that must still wait, and until when.
@@ -156,10 +158,10 @@ impl Cooldowns {
     fn narrowest(&self, key: RequestKey, now: Instant) -> Option<(CooldownKey, Cooldown)> {
         // Two bodies that were not read may differ.
         let known =
-            self.reaches.iter().filter(|it| **it > Reach::Same || key.detail.body.is_some());
+            self.reaches.iter().filter(|reach| **reach > Reach::Same || key.detail.body.is_some());
         let mut around = known.map(|reach| reach.around(key));
         around.find_map(|covered| {
-            Some((covered, *self.all.get(&covered).filter(|it| it.until > now)?))
+            Some((covered, *self.all.get(&covered).filter(|cooldown| cooldown.until > now)?))
         })
     }
 

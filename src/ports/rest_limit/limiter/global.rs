@@ -152,7 +152,8 @@ impl GlobalLimit {
         // Requests overtake each other, so the second that Discord has counted ends somewhere between these two.
         let accepted = self.second_before(overrun.first).max(self.second_before(overrun.last));
         // A new leader has not seen all requests of the last second. So one overrun takes away a quarter at most.
-        let limit = overrun.before.map_or(accepted, |it| accepted.clamp(it - it / 4, it));
+        let limit =
+            overrun.before.map_or(accepted, |before| accepted.clamp(before - before / 4, before));
         self.learned = Some(limit.max(LEARNED_MIN));
         self.calm_since = now;
         self.has_delayed = false;

@@ -62,7 +62,7 @@ impl InvalidAnswers {
     pub(in crate::rest_limit) fn count(&mut self, now: Instant) {
         let slot = (now - self.began).as_secs() / SLOT_SECONDS;
         let until = self.began + Duration::from_secs((slot + 1) * SLOT_SECONDS) + COUNTED_FOR;
-        let count = self.slots.get(&(self.process, slot)).map_or(0, |it| it.count);
+        let count = self.slots.get(&(self.process, slot)).map_or(0, |tally| tally.count);
         self.raise((self.process, slot), count.saturating_add(1), until);
     }
 
@@ -85,12 +85,12 @@ impl InvalidAnswers {
         if known == self.changes {
             return Vec::new();
         }
-        let changed = self.slots.iter().filter(|(_, it)| it.change > known);
-        let counts = changed.map(|(&(process, slot), it)| InvalidCount {
+        let changed = self.slots.iter().filter(|(_, tally)| tally.change > known);
+        let counts = changed.map(|(&(process, slot), tally)| InvalidCount {
             process,
             slot,
-            count: it.count,
-            left_ms: in_millis(it.until - now),
+            count: tally.count,
+            left_ms: in_millis(tally.until - now),
         });
         counts.collect()
     }

@@ -172,7 +172,7 @@ impl Limiter {
         self.insert(ticket, request);
         self.review(bucket, now);
         self.grant_turns(now);
-        if self.requests.get(&ticket).is_some_and(|it| it.place.is_some())
+        if self.requests.get(&ticket).is_some_and(|request| request.place.is_some())
             && (patience.is_zero() || self.earliest(&request, now).0 > deadline)
         {
             self.refuse(ticket, now);
@@ -221,7 +221,7 @@ impl Limiter {
         now: Instant,
     ) {
         let request = self.remove(ticket);
-        let granted = request.map(|it| it.since);
+        let granted = request.map(|request| request.since);
         self.learn_cooldowns(key, outcome.kind, granted, now);
         if let Some(headers) = outcome.bucket {
             let sent = granted.or_else(|| now.checked_sub(PERMIT_LASTS)).unwrap_or(now);
@@ -238,7 +238,7 @@ impl Limiter {
         {
             self.regroup(bucket.queue.values().copied().collect(), now);
         }
-        for bucket in request.map(|it| it.bucket).into_iter().chain([known]) {
+        for bucket in request.map(|request| request.bucket).into_iter().chain([known]) {
             self.review(bucket, now);
         }
     }
@@ -251,7 +251,8 @@ impl Limiter {
 
     /// When [`Self::decide`] has something to do next, if no other call comes first.
     pub(super) fn next_wake(&self) -> Option<Instant> {
-        let in_line = Caller::ALL.into_iter().filter(|it| self.buckets.next_turn(*it).is_some());
+        let in_line =
+            Caller::ALL.into_iter().filter(|caller| self.buckets.next_turn(*caller).is_some());
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let wake = self.buckets.next_wake().map(|(at, _)| at);
         in_line.map(|caller| self.opens_at(caller).0).chain(deadline).chain(wake).min()
@@ -519,7 +520,7 @@ impl Limiter {
             }
             self.buckets.open(bucket).update(answer);
         }
-        let affected = self.requests.iter().filter(|(_, it)| it.key.route == key.route);
+        let affected = self.requests.iter().filter(|(_, request)| request.key.route == key.route);
         self.regroup(affected.map(|(ticket, _)| *ticket).collect(), now);
         for bucket in begun {
             self.review(bucket, now);

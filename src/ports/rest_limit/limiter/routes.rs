@@ -85,13 +85,16 @@ impl Routes {
             // The finer split ends first. It is made again below, if recent answers still prove it.
             route.split = Difference { path: false, fields: before.path && before.fields };
         }
-        let (bucket, differs) = (route.bucket_of(answer.key), |it: &BucketAnswer| {
-            Difference::between(answer.key, it.key)
+        let (bucket, differs) = (route.bucket_of(answer.key), |other: &BucketAnswer| {
+            Difference::between(answer.key, other.key)
         });
-        let earlier =
-            route.answers.iter().chain(last).filter(|it| it.key.resource == answer.key.resource);
-        let proofs =
-            earlier.filter(|it| route.bucket_of(it.key) == bucket && answer.contradicts(it));
+        let earlier = route
+            .answers
+            .iter()
+            .chain(last)
+            .filter(|other| other.key.resource == answer.key.resource);
+        let proofs = earlier
+            .filter(|other| route.bucket_of(other.key) == bucket && answer.contradicts(other));
         if let Some(Difference { fields, .. }) = proofs.filter_map(differs).min() {
             route.split = route.split.with(Difference { path: !fields, fields });
             route.shared = Difference::NONE;

@@ -478,8 +478,9 @@ fn report_missed(event: &str, results: &Results) {
             IpcError::TimedOut { .. } | IpcError::OwnerLost { .. } | IpcError::Overloaded
         )
     };
-    let mut missed =
-        results.iter().filter_map(|(to, it)| Some((to, it.as_ref().err().filter(is_missed)?)));
+    let mut missed = results
+        .iter()
+        .filter_map(|(to, result)| Some((to, result.as_ref().err().filter(is_missed)?)));
     if let Some((first, error)) = missed.next() {
         let receivers = 1 + missed.count();
         traffic::broadcast_missed(receivers);

@@ -177,6 +177,6 @@ async fn answers_that_wait_for_a_missing_shard_have_a_bound_in_bytes() {
 
     let all = join_all((0..520).map(|_| ipc.broadcast_request::<()>("large", &()))).await;
 
-    let errors = all.into_iter().flat_map(|it| it.unwrap().failed.into_values());
-    assert_eq!(errors.filter(|it| it.to_string().contains("was dropped")).count(), 520 - 512);
+    let errors = all.into_iter().flat_map(|result| result.unwrap().failed.into_values());
+    assert_eq!(errors.filter(|error| error.to_string().contains("was dropped")).count(), 520 - 512);
 }

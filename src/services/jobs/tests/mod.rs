@@ -124,7 +124,9 @@ fn a_removed_job_is_cancelled_and_one_without_a_worker_is_returned() {
     log.add();
     log.add();
     let started = started(&runs.find_new_jobs(&log.0, true));
-    let id = |run| log.0.jobs().runs_on(life(&log), RunToken(0)).find(|it| it.0 == run).unwrap().1;
+    let id = |run| {
+        log.0.jobs().runs_on(life(&log), RunToken(0)).find(|assigned| assigned.0 == run).unwrap().1
+    };
     let (removed, dropped) = (id(started[0].1), id(started[1].1));
 
     runs.end(started[1].1);

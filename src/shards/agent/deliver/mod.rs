@@ -342,9 +342,9 @@ impl Deliverer {
         let Some(handled) = backlog.end_unread(checkpoint) else { return };
         let shard = self.shared.shard;
         let skips_them = |state: &Arc<State>| {
-            handled
-                .iter()
-                .all(|event| state.skipped_by(shard).is_some_and(|it| it.contains(*event)))
+            handled.iter().all(|event| {
+                state.skipped_by(shard).is_some_and(|skipped| skipped.contains(*event))
+            })
         };
         if self.states.wait_for(skips_them).await.is_ok() {
             self.progress.limit_delivered(checkpoint);

@@ -86,7 +86,7 @@ impl Tracker {
     /// Notes that no event up to this one needs a handler.
     pub(crate) fn finish_up_to(&mut self, last: Sequence) {
         while let Some(BegunEvent { sequence, .. }) =
-            self.begun.pop_front_if(|it| it.sequence <= last)
+            self.begun.pop_front_if(|event| event.sequence <= last)
         {
             self.handled = sequence;
         }

@@ -23,7 +23,7 @@ impl UnfinishedEvents {
         if matches!(pending.work, HandlerWork::Event { .. }) {
             self.bytes += pending.bytes();
             let key = (pending.generation, pending.position.sequence);
-            self.bytes -= self.events.insert(key, pending).map_or(0, |it| it.bytes());
+            self.bytes -= self.events.insert(key, pending).map_or(0, |event| event.bytes());
         }
     }
 
@@ -34,7 +34,7 @@ impl UnfinishedEvents {
     }
 
     pub(super) fn finish(&mut self, generation: u64, sequence: Sequence) {
-        self.bytes -= self.events.remove(&(generation, sequence)).map_or(0, |it| it.bytes());
+        self.bytes -= self.events.remove(&(generation, sequence)).map_or(0, |event| event.bytes());
     }
 }
 
@@ -45,14 +45,14 @@ impl Deliverer {
             // A handler that was told to stop may have left its work undone, so no outcome counts any more.
             self.shared.lapsed.cancel();
             self.running.shutdown().await;
-            mem::take(&mut self.lanes).into_waiting().for_each(|it| self.unfinished.keep(it));
+            mem::take(&mut self.lanes).into_waiting().for_each(|event| self.unfinished.keep(event));
 
             self.contexts.changed().await.map_err(|_| FenceClosed)?;
             self.shared = Arc::clone(&self.contexts.borrow_and_update());
 
             self.introductions.restart();
             let unfinished = mem::take(&mut self.unfinished).events;
-            unfinished.into_values().for_each(|it| self.start_in_turn(it));
+            unfinished.into_values().for_each(|event| self.start_in_turn(event));
             self.publish_progress();
         }
         Ok(())

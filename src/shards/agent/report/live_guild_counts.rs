@@ -55,8 +55,9 @@ impl LiveGuildCounts {
         committed_counts: Option<&GuildCounts>,
         resumed: Option<SessionNumber>,
     ) -> Self {
-        let counted =
-            committed_counts.map(GuildCounts::counted).filter(|it| Some(it.session) == resumed);
+        let counted = committed_counts
+            .map(GuildCounts::counted)
+            .filter(|counts| Some(counts.session) == resumed);
         let counted = counted.unwrap_or_default().sequence;
         let sizes = committed_counts.map(GuildCounts::guilds).unwrap_or_default();
         let guilds: BTreeMap<_, _> = sizes.iter().map(|size| (size.guild, size.members)).collect();

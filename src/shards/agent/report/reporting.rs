@@ -91,8 +91,9 @@ impl Agent {
     fn withdraw_reports(&self, state: &State) {
         let empty =
             self.running.iter().map(|(shard, running)| ShardReport::new(*shard, running.epoch));
-        let is_owned =
-            |it: &ShardReport| state.shard(it.shard).and_then(Shard::epoch) == Some(it.epoch);
+        let is_owned = |report: &ShardReport| {
+            state.shard(report.shard).and_then(Shard::epoch) == Some(report.epoch)
+        };
         self.reports.send_replace(Arc::new(empty.filter(is_owned).collect()));
         self.reports_published.notify_one();
     }
@@ -101,7 +102,8 @@ impl Agent {
     /// redelivered that are not.
     async fn tell_that_they_stopped(&self, state: &State) {
         let stopped = self.running.iter().filter_map(|(shard, running)| {
-            let committed = state.shard(*shard).filter(|it| it.epoch() == Some(running.epoch))?;
+            let committed =
+                state.shard(*shard).filter(|record| record.epoch() == Some(running.epoch))?;
             let progress = *running.progress.lock().unpoisoned();
             super::stopped(*shard, &progress, committed)
         });

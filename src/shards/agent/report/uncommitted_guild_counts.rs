@@ -125,7 +125,7 @@ impl UncommittedGuildCounts {
                     whole: n == 0 && self.whole.is_some() && known.is_none(),
                     here: part.clone().filter_map(|(_, change)| change.size).collect(),
                     gone: part
-                        .filter(|(_, it)| it.size.is_none())
+                        .filter(|(_, change)| change.size.is_none())
                         .map(|(guild, _)| **guild)
                         .collect(),
                 }

@@ -69,7 +69,7 @@ impl Agent {
     pub(super) fn fetch_missing_copies(&mut self, state: &State) {
         let Some(copies) = &self.copies else { return };
         for (shard, running) in &mut self.running {
-            let session = state.shard(*shard).and_then(|it| it.session());
+            let session = state.shard(*shard).and_then(|shard| shard.session());
             running.fetch(copies, session);
         }
     }
@@ -113,8 +113,10 @@ impl Agent {
             match step {
                 Step::Begin(shard) => self.begin_survey(state, shard, now),
                 Step::Withdraw(shard) => {
-                    let running =
-                        self.running.get(&shard).and_then(|it| it.surveyed.running.as_ref());
+                    let running = self
+                        .running
+                        .get(&shard)
+                        .and_then(|running| running.surveyed.running.as_ref());
                     if let Some(running) = running {
                         running.withdraw.cancel();
                     }

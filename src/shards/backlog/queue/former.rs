@@ -60,7 +60,8 @@ impl FormerProcess {
             entry.stage = Stage::LentToFormer;
             lent.insert(entry.position, BotShard::of_event(total, entry.guild, place).index);
         }
-        let sources = bot_shard.shards(total).map(|it| (it.0, Checkpoint::default())).collect();
+        let sources =
+            bot_shard.shards(total).map(|shard| (shard.0, Checkpoint::default())).collect();
         Some(Self { bot_shard, place, reader, intents, sources, lent, changed, heard: now })
     }
 
@@ -76,7 +77,7 @@ impl FormerProcess {
             *heard = now;
         }
         sources.retain(|index, seen| {
-            let Some(queue) = queues.get_mut(index).filter(|it| !it.has_begun()) else {
+            let Some(queue) = queues.get_mut(index).filter(|queue| !queue.has_begun()) else {
                 return false;
             };
             let (from, is_shown) = (queue.after(*seen), is_shown(queue));
@@ -121,7 +122,7 @@ impl FormerProcess {
     ) {
         self.reader.credit += i64::from(acknowledgement.credit);
         for single in &acknowledgement.singles {
-            if let Some(queue) = self.lent.remove(single).and_then(|it| queues.get_mut(&it)) {
+            if let Some(queue) = self.lent.remove(single).and_then(|index| queues.get_mut(&index)) {
                 queue.acknowledge(&Acknowledgement {
                     singles: vec![*single],
                     ..Acknowledgement::default()
@@ -140,7 +141,7 @@ impl FormerProcess {
     /// Whether the process hangs with a lent event that a new process waits behind.
     pub(in crate::backlog) fn blocks(&self, now: Instant) -> bool {
         now >= self.heard + BLOCKS_FOR
-            && self.lent.values().any(|it| !self.sources.contains_key(it))
+            && self.lent.values().any(|index| !self.sources.contains_key(index))
     }
 
     /// Ends the subscription, and takes back the events that the process has not acknowledged.
@@ -148,7 +149,8 @@ impl FormerProcess {
         (self.reader.sink)(Delivery::Ended);
         for (position, index) in self.lent {
             let Some(queue) = queues.get_mut(&index) else { continue };
-            let Ok(at) = queue.entries.binary_search_by_key(&position, |it| it.position) else {
+            let Ok(at) = queue.entries.binary_search_by_key(&position, |entry| entry.position)
+            else {
                 continue;
             };
             if is_shown(queue) && !queue.entries[at].kind.may_overtake() {

@@ -19,7 +19,7 @@ impl EventQueue {
         since: Instant,
         mut take: impl FnMut(WaitingCommand) -> Option<Offer>,
     ) {
-        let from = self.entries.partition_point(|it| since >= it.at + HELD_BEFORE);
+        let from = self.entries.partition_point(|entry| since >= entry.at + HELD_BEFORE);
         for index in from..self.entries.len() {
             let entry = &mut self.entries[index];
             let Entry { position, guild, at, kind, stage, .. } = *entry;
@@ -55,10 +55,12 @@ impl EventQueue {
     /// The process is ending or stalled, so its entry node returns these unwritten interactions. They wait again, and the
     /// reader gets no more events. Returns `false` if the subscription has ended.
     pub(in crate::backlog) fn give_back(&mut self, id: ReaderId, events: &[Checkpoint]) -> bool {
-        let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return false };
+        let Some(reader) = self.reader.as_mut().filter(|reader| reader.id == id) else {
+            return false;
+        };
         reader.is_started = false;
         for position in events {
-            let at = self.entries.binary_search_by_key(position, |it| it.position);
+            let at = self.entries.binary_search_by_key(position, |entry| entry.position);
             if let Some(at) = at.ok().filter(|at| self.entries[*at].stage == Stage::Sent) {
                 self.entries[at].stage = Stage::Waiting;
             }

@@ -56,7 +56,7 @@ impl EventQueue {
             KeptChanges { after: self.handled, since: now, entries: Vec::new(), bytes: 0 };
         let may_keep = self.without_repeats.is_none() && !self.owes_guilds();
         self.kept_changes =
-            (may_keep && self.entries.iter().all(|it| kept.add(it))).then_some(kept);
+            (may_keep && self.entries.iter().all(|entry| kept.add(entry))).then_some(kept);
     }
 
     pub(super) fn keep_change(&mut self, entry: &Entry) {
@@ -67,9 +67,11 @@ impl EventQueue {
     /// gets events and no old process waits as its fallback.
     pub(super) fn expire_changes(&mut self, claims: &Claims, now: Instant) {
         let Some(kept) = &self.kept_changes else { return };
-        let mut waiting = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
+        let mut waiting =
+            claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Fallback);
         let has_successor = self.has_begun() && self.claim.committed == self.claim.subscribed;
-        let is_alone = has_successor && !waiting.any(|it| it.process.bot_shard == self.bot_shard);
+        let is_alone =
+            has_successor && !waiting.any(|claim| claim.process.bot_shard == self.bot_shard);
         if is_alone || now >= kept.since + KEPT_FOR {
             self.kept_changes = None;
         }
@@ -83,15 +85,20 @@ impl EventQueue {
         if needs != Needs::Guilds || written == Checkpoint::default() {
             return false;
         }
-        let Some(kept) = self.kept_changes.take_if(|it| it.after <= written) else { return false };
+        let Some(kept) = self.kept_changes.take_if(|kept| kept.after <= written) else {
+            return false;
+        };
         // A closed change behind waiting events would have to be sent now, and would overtake those events.
-        if self.entries.iter().any(|it| it.kind.changes_guilds() && !it.is_open()) {
+        if self.entries.iter().any(|entry| entry.kind.changes_guilds() && !entry.is_open()) {
             return false;
         }
-        let waiting = self.entries.front().map(|it| it.position);
-        let is_missed =
-            |it: &&Entry| it.position > written && waiting.is_none_or(|first| it.position < first);
-        for event in kept.entries.iter().filter(is_missed).filter_map(|it| it.event(true, now)) {
+        let waiting = self.entries.front().map(|entry| entry.position);
+        let is_missed = |entry: &&Entry| {
+            entry.position > written && waiting.is_none_or(|first| entry.position < first)
+        };
+        for event in
+            kept.entries.iter().filter(is_missed).filter_map(|entry| entry.event(true, now))
+        {
             sink(Delivery::Event(event));
         }
         true

@@ -139,7 +139,7 @@ impl EventQueue {
 
     /// The position of the oldest event, and when it has arrived.
     pub(super) fn oldest(&self) -> Option<(Checkpoint, Instant)> {
-        self.entries.front().map(|it| (it.position, it.at))
+        self.entries.front().map(|entry| (entry.position, entry.at))
     }
 
     pub(super) const fn handled(&self) -> Checkpoint {
@@ -162,7 +162,8 @@ impl EventQueue {
     }
 
     pub(super) fn note_incomplete_guilds(&mut self, id: ReaderId) {
-        self.gap.got_incomplete_guilds |= self.reader.as_ref().is_some_and(|it| it.id == id);
+        self.gap.got_incomplete_guilds |=
+            self.reader.as_ref().is_some_and(|reader| reader.id == id);
         self.kept_changes = None;
     }
 
@@ -235,11 +236,11 @@ impl EventQueue {
     /// Removes the events that a process has handled.
     pub(super) fn acknowledge(&mut self, acknowledgement: &Acknowledgement) {
         self.handled = self.handled.max(acknowledgement.handled);
-        while let Some(entry) = self.entries.pop_front_if(|it| it.position <= self.handled) {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.position <= self.handled) {
             self.bytes -= entry.bytes();
         }
         for single in &acknowledgement.singles {
-            if let Ok(at) = self.entries.binary_search_by_key(single, |it| it.position) {
+            if let Ok(at) = self.entries.binary_search_by_key(single, |entry| entry.position) {
                 self.close(at);
             }
         }
@@ -250,8 +251,10 @@ impl EventQueue {
     /// changes, and still needs those. So `handled` removes only the events that change no guild.
     pub(super) fn acknowledge_late(&mut self, acknowledgement: &Acknowledgement) {
         let handled = self.entries.range(..self.after(acknowledgement.handled));
-        let mut singles: Vec<_> =
-            handled.filter(|it| !it.kind.changes_guilds()).map(|it| it.position).collect();
+        let mut singles: Vec<_> = handled
+            .filter(|entry| !entry.kind.changes_guilds())
+            .map(|entry| entry.position)
+            .collect();
         singles.extend(&acknowledgement.singles);
         self.acknowledge(&Acknowledgement { singles, ..Acknowledgement::default() });
     }
@@ -313,9 +316,10 @@ impl EventQueue {
 
     /// The events that the next owner must deliver, if Discord repeats them.
     pub(super) fn unhandled(&self) -> impl Iterator<Item = Checkpoint> {
-        let waiting = self.entries.iter().filter(|it| it.is_open() || !it.may_be_skipped());
-        let missed = self.gap.missed.iter().copied().filter(|it| *it > self.handled);
-        missed.chain(waiting.map(|it| it.position))
+        let waiting =
+            self.entries.iter().filter(|entry| entry.is_open() || !entry.may_be_skipped());
+        let missed = self.gap.missed.iter().copied().filter(|position| *position > self.handled);
+        missed.chain(waiting.map(|entry| entry.position))
     }
 
     pub(super) fn count_dropped(&mut self, reason: DropReason, events: u64) {
@@ -347,7 +351,7 @@ impl EventQueue {
     ) -> Option<Sequence> {
         let mut from = self.after(position);
         if self.entries.get(from)?.position.session < session {
-            from = self.entries.partition_point(|it| it.position.session < session);
+            from = self.entries.partition_point(|entry| entry.position.session < session);
         }
         self.entries.get(from).map(|entry| entry.previous)
     }

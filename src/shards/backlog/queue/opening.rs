@@ -97,7 +97,7 @@ impl EventQueue {
         if !is_new || self.predecessor.is_some() {
             return;
         }
-        for at in 0..self.entries.partition_point(|it| now - it.at >= time) {
+        for at in 0..self.entries.partition_point(|entry| now - entry.at >= time) {
             if self.entries[at].kind != EntryKind::Interaction {
                 self.gap.until = self.gap.until.max(Some(self.entries[at].position));
                 self.discard(at, DropReason::Age);
@@ -128,7 +128,8 @@ impl EventQueue {
             // The process has resumed at a new entry node, and keeps its cache. A waiting READY means that Discord's
             // session has changed, and the queue can't tell whether the process has the new session's guilds.
             Needs::List => {
-                self.owes_guilds() || self.entries.iter().any(|it| it.kind == EntryKind::Ready)
+                self.owes_guilds()
+                    || self.entries.iter().any(|entry| entry.kind == EntryKind::Ready)
             }
             // The process keeps its guilds, so every event after `written` must still be here. Such an event may have been
             // dropped. Or, after a move of the shard, a replaced claim may have subscribed first and acknowledged the
@@ -239,7 +240,8 @@ impl EventQueue {
                 "the bot has crashed three times on these events, so they are skipped"
             );
         }
-        let open = || self.entries.iter().filter(|it| it.is_open()).map(|it| it.position);
+        let open =
+            || self.entries.iter().filter(|entry| entry.is_open()).map(|entry| entry.position);
         let size = self.crashes.suspects.group(open().map(place))?.min(GROUP_MAX);
         let until =
             open().rfind(|at| self.crashes.suspects.group([place(*at)].into_iter()).is_some())?;
@@ -251,7 +253,7 @@ impl EventQueue {
         let changes = self
             .entries
             .range(from..)
-            .filter(|it| it.is_open() && !it.is_lent() && it.kind.changes_guilds());
+            .filter(|entry| entry.is_open() && !entry.is_lent() && entry.kind.changes_guilds());
         for (guild, entry) in changes.filter_map(|entry| Some((entry.guild?, entry))) {
             firsts.entry(guild).or_insert((entry.position.sequence, entry.kind == EntryKind::Join));
             if entry.kind == EntryKind::Leave {
@@ -261,7 +263,7 @@ impl EventQueue {
         let first = self.entries.range(from..).find(|entry| entry.is_open());
         let after =
             first.map_or(taken, |first| Checkpoint { sequence: first.previous, ..first.position });
-        let is_lent = |it: &Entry| it.stage != Stage::Waiting && it.position > after;
+        let is_lent = |entry: &Entry| entry.stage != Stage::Waiting && entry.position > after;
         let has_lent = self.without_repeats.is_some() && self.entries.iter().any(is_lent);
         let (bot_shard, awaited) = (self.bot_shard, BTreeSet::new());
         Opening { bot_shard, taken, after, has_lent, has_sent_missed: false, firsts, left, awaited }

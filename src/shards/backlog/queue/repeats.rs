@@ -113,7 +113,7 @@ impl EventQueue {
 
     /// Whether no process has got any of the later events that the next owner must deliver.
     pub(in crate::backlog) fn is_unread_after(&self, checkpoint: Checkpoint) -> bool {
-        self.unhandled().filter(|it| *it > checkpoint).all(|position| {
+        self.unhandled().filter(|position| *position > checkpoint).all(|position| {
             match self.entries.binary_search_by_key(&position, |entry| entry.position) {
                 Ok(at) => self.is_unread(&self.entries[at]),
                 // Without repeats, only unread events are kept as missed.

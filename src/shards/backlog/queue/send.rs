@@ -114,8 +114,10 @@ impl EventQueue {
         let Some(from) = self.reader.as_ref().map(|reader| self.after(reader.sent)) else { return };
         let Some(reader) = &mut self.reader else { return };
         let oldest = self.entries.front().map(|entry| entry.position);
-        self.crashes.careful =
-            self.crashes.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
+        self.crashes.careful = self
+            .crashes
+            .careful
+            .filter(|careful| oldest.is_some_and(|oldest| oldest <= careful.until));
         if let Some(careful) = &mut self.crashes.careful {
             if careful.since.is_none_or(|since| now < since + PROBATION) {
                 return;
@@ -125,7 +127,8 @@ impl EventQueue {
             }
         }
         for entry in self.entries.range_mut(from..) {
-            let is_group_full = self.crashes.careful.is_some_and(|it| it.sent >= it.size);
+            let is_group_full =
+                self.crashes.careful.is_some_and(|careful| careful.sent >= careful.size);
             // The predecessor may fail to handle a lent event. The reader must then get that event in order, so later
             // ones wait.
             if reader.credit <= 0 || is_group_full || entry.is_lent() {
@@ -147,7 +150,8 @@ impl EventQueue {
     /// An interaction would expire behind a long backlog. Sends the waiting interactions from index `from` on, ahead of
     /// the other events.
     pub(in crate::backlog) fn send_interactions(&mut self, from: usize, now: Instant) {
-        let Some(reader) = self.reader.as_mut().filter(|it| it.is_started && !self.is_paused)
+        let Some(reader) =
+            self.reader.as_mut().filter(|reader| reader.is_started && !self.is_paused)
         else {
             return;
         };
@@ -166,7 +170,9 @@ impl EventQueue {
     }
 
     fn lend(&mut self, now: Instant) {
-        let Some(from) = self.predecessor.as_ref().map(|it| self.after(it.reader.sent)) else {
+        let Some(from) =
+            self.predecessor.as_ref().map(|predecessor| self.after(predecessor.reader.sent))
+        else {
             return;
         };
         let Some(Predecessor { reader, intents, changed, heard }) = &mut self.predecessor else {
@@ -206,7 +212,7 @@ impl EventQueue {
 
     /// Starts the reader's events, because its process has its guilds now. The predecessor is relieved.
     pub(in crate::backlog) fn start(&mut self, id: ReaderId, now: Instant) {
-        let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
+        let Some(reader) = self.reader.as_mut().filter(|reader| reader.id == id) else { return };
         reader.is_started = true;
         self.gap.until = None;
         self.heard = now;
@@ -223,8 +229,8 @@ impl EventQueue {
 
     /// Lends this predecessor no more events, and asks it to acknowledge the events that it has got.
     pub(in crate::backlog) fn relieve(&mut self, id: ReaderId) {
-        let reader = self.predecessor.as_mut().map(|it| &mut it.reader);
-        if let Some(reader) = reader.filter(|it| it.id == id && it.is_started) {
+        let reader = self.predecessor.as_mut().map(|predecessor| &mut predecessor.reader);
+        if let Some(reader) = reader.filter(|reader| reader.id == id && reader.is_started) {
             reader.is_started = false;
             (reader.sink)(Delivery::Relieved);
         }
@@ -244,11 +250,12 @@ impl EventQueue {
             self.acknowledge(acknowledgement);
         }
         let credit = i64::from(acknowledgement.credit);
-        if let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) {
+        if let Some(reader) = self.reader.as_mut().filter(|reader| reader.id == id) {
             reader.credit += credit;
             self.written = acknowledgement.written;
             self.heard = now;
-        } else if let Some(predecessor) = self.predecessor.as_mut().filter(|it| it.reader.id == id)
+        } else if let Some(predecessor) =
+            self.predecessor.as_mut().filter(|predecessor| predecessor.reader.id == id)
         {
             predecessor.reader.credit += credit;
             predecessor.heard = now;
@@ -274,10 +281,12 @@ impl EventQueue {
         if has_crashed && self.crashes.last_counted != Some(self.claim.subscribed) {
             self.crashes.last_counted = Some(self.claim.subscribed);
             let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());
-            let unhandled = unhandled.map(|it| (shard, it.position.session, it.position.sequence));
+            let unhandled =
+                unhandled.map(|entry| (shard, entry.position.session, entry.position.sequence));
             self.crashes.suspects.died(unhandled, self.crashes.careful.is_some());
         }
-        for entry in self.entries.range_mut(unwritten..).filter(|it| it.stage == Stage::Sent) {
+        for entry in self.entries.range_mut(unwritten..).filter(|entry| entry.stage == Stage::Sent)
+        {
             entry.stage = Stage::Waiting;
         }
         Some(reader)
@@ -299,7 +308,7 @@ impl EventQueue {
 
     /// Lets no further event be sent to the present subscriptions.
     pub(in crate::backlog) fn close_windows(&mut self) {
-        let predecessor = self.predecessor.as_mut().map(|it| &mut it.reader);
+        let predecessor = self.predecessor.as_mut().map(|predecessor| &mut predecessor.reader);
         for reader in self.reader.iter_mut().chain(predecessor) {
             reader.window = 0;
             reader.credit = 0;
@@ -310,7 +319,7 @@ impl EventQueue {
     pub(in crate::backlog) fn leave(&mut self, id: ReaderId, now: Instant) {
         if self.reader.as_ref().is_some_and(|reader| reader.id == id) {
             self.end_reader(Delivery::Ended);
-        } else if self.predecessor.as_ref().is_some_and(|it| it.reader.id == id) {
+        } else if self.predecessor.as_ref().is_some_and(|predecessor| predecessor.reader.id == id) {
             self.end_predecessor(now);
         }
     }

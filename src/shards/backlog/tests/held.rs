@@ -110,7 +110,7 @@ async fn a_user_who_clicks_five_times_buys_once() {
     shard.pass(500).await;
 
     assert_eq!(process.interactions(), [(1, true), (6, false)]);
-    assert_eq!(shard.discord.shown().iter().filter(|it| *it == BUSY).count(), 4);
+    assert_eq!(shard.discord.shown().iter().filter(|text| *text == BUSY).count(), 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,7 +234,7 @@ async fn first_second_run(careless: bool) -> Option<u64> {
             shard.discord.world().faults = [faults[random.random_range(0..4_usize)]].into();
             shard.interact(random.random_range(0..30), random.random_range(COMMAND..=BUTTON));
             shard.pass(random.random_range(0..900)).await;
-            entry.iter_mut().for_each(|it| it.unwritten.extend(it.process.interactions()));
+            entry.iter_mut().for_each(|entry| entry.unwritten.extend(entry.process.interactions()));
             match (random.random_range(0..10), &mut entry) {
                 (0..2, None) => {
                     let (process, written) = (shard.start(claim), BTreeSet::new());

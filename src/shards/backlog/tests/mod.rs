@@ -143,8 +143,9 @@ impl Rig {
 
     fn dropped(&self) -> Vec<(DropReason, u64)> {
         let queues = || self.backlog.queues.values();
-        let interactions =
-            queues().flat_map(|it| &it.dropped().maybe_answered).map(|(reason, _)| (*reason, 1));
+        let interactions = queues()
+            .flat_map(|queue| &queue.dropped().maybe_answered)
+            .map(|(reason, _)| (*reason, 1));
         queues().flat_map(|queue| queue.dropped().counts.clone()).chain(interactions).collect()
     }
 }

@@ -19,7 +19,9 @@ fn each_old_process_keeps_a_guild_and_its_changes_until_the_new_one_has_begun() 
     let (mut rig, old, first) = begun();
 
     rig.push("GUILD_ROLE_CREATE", LAST[0], 1);
-    [LAST[0], LAST[1], GUILDS[1]].into_iter().for_each(|it| rig.push("MESSAGE_CREATE", it, 1));
+    [LAST[0], LAST[1], GUILDS[1]]
+        .into_iter()
+        .for_each(|guild| rig.push("MESSAGE_CREATE", guild, 1));
     assert_eq!((old[0].got(), old[1].got(), first.got()), (vec![1, 2], vec![3], vec![4]));
     let [_, last] = [1, 2].map(|index| rig.start(index, 7));
     rig.push("MESSAGE_CREATE", LAST[0], 1);
@@ -28,7 +30,9 @@ fn each_old_process_keeps_a_guild_and_its_changes_until_the_new_one_has_begun() 
 
     let listed = last.opening.list(vec![LAST[0]], [].into_iter());
     assert_eq!((listed[0].before, last.got()), (Some(Sequence(5)), vec![5]));
-    assert!(old.iter().all(|it| matches!(it.deliveries.try_recv(), Ok(Delivery::Relieved))));
+    assert!(
+        old.iter().all(|process| matches!(process.deliveries.try_recv(), Ok(Delivery::Relieved)))
+    );
 }
 
 #[test]
@@ -95,7 +99,7 @@ fn events_that_were_handled_before_a_failover_stay_handled() {
     rig.open((0, 6), Needs::Nothing, 0).unwrap();
     assert_eq!(rig.open((2, 7), Needs::Guilds, 0).err(), Some(SubscribeRefusal::NotNow));
 
-    [LAST[1], LAST[0], LAST[0]].into_iter().for_each(|it| rig.push("MESSAGE_CREATE", it, 1));
+    [LAST[1], LAST[0], LAST[0]].into_iter().for_each(|guild| rig.push("MESSAGE_CREATE", guild, 1));
 
     assert_eq!(rig.start(2, 7).got(), [11, 13]);
 }

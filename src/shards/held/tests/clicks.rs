@@ -65,7 +65,7 @@ async fn only_the_first_click_runs_if_it_takes_the_choice_away() {
         clicks.bot.call(line, json!({ "components": left })).await;
 
         assert_eq!(clicks.next(5_000).await, None);
-        assert_eq!(clicks.bot.discord.shown().iter().filter(|it| *it == CHANGED).count(), 4);
+        assert_eq!(clicks.bot.discord.shown().iter().filter(|text| *text == CHANGED).count(), 4);
         assert!(clicks.queue.is_empty() && clicks.bot.held.total(HoldOutcome::Refused) == 4);
     }
 }

@@ -73,11 +73,12 @@ impl FakeDiscord {
 
     pub(super) async fn serve(self, request: Request<Bytes>) -> Response<Bytes> {
         let (head, bytes) = request.into_parts();
-        let content_type = head.headers.get("content-type").map_or("", |it| it.to_str().unwrap());
+        let content_type =
+            head.headers.get("content-type").map_or("", |kind| kind.to_str().unwrap());
         let (mut json, files) = body::read(content_type, bytes).await.unwrap();
         json["files"] = files
             .iter()
-            .map(|it| String::from_utf8_lossy(&it.1[..it.1.len().min(9)]).into_owned())
+            .map(|file| String::from_utf8_lossy(&file.1[..file.1.len().min(9)]).into_owned())
             .collect();
         let segments: Vec<_> = head.uri.path().split('/').skip(3).collect();
         let (status, answer) = self.world().take(head.method.as_str(), &segments, &json);

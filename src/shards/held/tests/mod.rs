@@ -191,7 +191,10 @@ async fn a_callback_that_discord_refuses_can_be_repeated() {
     let taken = bot.send(bot.request(CALLBACK, &json)).await;
 
     assert_eq!([refused.status().as_u16(), taken.status().as_u16()], [429, 200]);
-    assert_eq!(taken.headers().keys().map(|it| it.as_str()).collect::<Vec<_>>(), ["content-type"]);
+    assert_eq!(
+        taken.headers().keys().map(|name| name.as_str()).collect::<Vec<_>>(),
+        ["content-type"]
+    );
 }
 
 #[tokio::test(start_paused = true)]

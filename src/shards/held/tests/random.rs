@@ -42,10 +42,10 @@ impl Trial {
         if self.random.random_bool(0.15) {
             data["poll"] = json!({});
         }
-        let loading = self.first.filter(|it| it.is_loading);
+        let loading = self.first.filter(|first| first.is_loading);
         let (line, is_secret) = match self.random.random_range(0..12_u8) {
             0..3 => return self.call_back(data, is_flagged).await,
-            3..6 => (EDIT, self.first.is_none_or(|it| it.is_private)),
+            3..6 => (EDIT, self.first.is_none_or(|first| first.is_private)),
             // The first follow-up after a deferral is as private as that.
             6..9 => match loading {
                 Some(it) => (FOLLOW_UP, it.is_private || is_flagged && self.is_filled(it.id)),
@@ -54,7 +54,7 @@ impl Trial {
             9 => (DELETE, true),
             10 => {
                 // The bot edits a public placeholder with its own token, which no record shows.
-                let public = loading.filter(|it| !it.is_private).map_or(0, |it| it.id);
+                let public = loading.filter(|first| !first.is_private).map_or(0, |first| first.id);
                 self.bot.discord.world().edit(public, &json!({ "content": text }));
                 return sleep(Duration::from_secs(6)).await;
             }
@@ -68,7 +68,7 @@ impl Trial {
             self.secrets.push(data["content"].clone());
         }
         if self.send(line, &data).await.is_some() {
-            self.first.iter_mut().for_each(|it| it.is_loading = false);
+            self.first.iter_mut().for_each(|first| first.is_loading = false);
         }
     }
 
@@ -119,7 +119,7 @@ impl Trial {
             .world()
             .messages
             .get(&placeholder)
-            .is_none_or(|it| it["content"] != thinking)
+            .is_none_or(|message| message["content"] != thinking)
     }
 }
 
@@ -134,7 +134,7 @@ async fn first_leak(mistake: Option<Mistake>) -> Option<u64> {
             trial.step(format!("text {step}")).await;
         }
         let published = trial.bot.discord.world().published.clone();
-        if published.iter().any(|it| trial.secrets.contains(it)) {
+        if published.iter().any(|text| trial.secrets.contains(text)) {
             return Some(seed);
         }
     }

@@ -68,7 +68,7 @@ impl Leader {
     }
 
     fn gets(&mut self, shard: ShardId, fingerprint: u64) {
-        let sample = self.shards.iter_mut().find(|it| it.shard == shard).unwrap();
+        let sample = self.shards.iter_mut().find(|sample| sample.shard == shard).unwrap();
         sample.taken.sequence = sample.taken.sequence.next();
         sample.events.push(SampledEvent {
             fingerprint,
@@ -95,7 +95,9 @@ impl Leader {
             };
         }
         let answer = NodeSample { shards: self.shards.clone(), available: None };
-        self.shards.iter_mut().for_each(|it| it.before += it.events.drain(..).count() as u64);
+        self.shards
+            .iter_mut()
+            .for_each(|sample| sample.before += sample.events.drain(..).count() as u64);
         self.comparison.take(&self.state, self.now, vec![(self.now, answer)]);
         match self.comparison.decide(&self.state, self.now)? {
             Step::Probe => self.comparison.probe(7, GuildDifference::default()),
@@ -137,7 +139,7 @@ fn a_new_shard_skips_exactly_the_events_that_an_old_one_has_delivered() {
     leader.gets(ShardId(0), 7);
     let switch = leader.round().unwrap();
 
-    let kept = (1..=6).filter(|it| !switch.skipped[2].contains(Sequence(*it)));
+    let kept = (1..=6).filter(|sequence| !switch.skipped[2].contains(Sequence(*sequence)));
     assert_eq!(kept.collect::<Vec<_>>(), [3, 5, 6]);
 }
 

@@ -108,10 +108,12 @@ fn value(
         }
         option_type::CHANNEL => {
             let (types, guild) = (elements(&option["channel_types"]), &scene.guild);
-            let whole = |it: &Channel| (it.id, object(|json| channel::fields(json, guild, it)));
+            let whole = |channel: &Channel| {
+                (channel.id, object(|json| channel::fields(json, guild, channel)))
+            };
             let mut channels: Vec<_> = guild.list::<Channel>().iter().map(whole).collect();
-            channels.retain(|(_, it)| {
-                types.contains(&it["type"]) || (types.is_empty() && it["type"] == 0)
+            channels.retain(|(_, channel)| {
+                types.contains(&channel["type"]) || (types.is_empty() && channel["type"] == 0)
             });
             let (id, mut channel) = channels.get(look as usize % channels.len().max(1))?.clone();
             channel["permissions"] = "0".into();

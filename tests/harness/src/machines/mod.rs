@@ -216,7 +216,9 @@ impl Machines {
             }
             guilds.sort_unstable();
             for guild in guilds.into_iter().cycle() {
-                sent.send_modify(|it| it.push(happen(&discord, guild, EventKind::MessageCreate)));
+                sent.send_modify(|sent| {
+                    sent.push(happen(&discord, guild, EventKind::MessageCreate))
+                });
                 sleep(every).await;
             }
         })));
@@ -247,7 +249,7 @@ impl Machines {
         // A hang has stopped the handlers of these.
         (0..3)
             .flat_map(|nth| self.reported(nth, "interrupted "))
-            .for_each(|it| _ = sent.remove(&it));
+            .for_each(|id| _ = sent.remove(&id));
         until("every message has an answer", async || self.answered().is_superset(&sent)).await;
         assert_eq!(self.nodes.identifies_spent(), 0);
         sent.len()
@@ -262,7 +264,7 @@ impl Machines {
         self.nodes
             .log(nth)
             .lines()
-            .filter_map(|it| it.strip_prefix(start))
+            .filter_map(|line| line.strip_prefix(start))
             .map(str::to_owned)
             .collect()
     }
@@ -295,7 +297,8 @@ impl Machines {
 
     /// Waits until the cluster can lose any machine.
     pub async fn are_whole(&self) {
-        let can_move = |it: CopiesView| it.hosts.len() == 3 && it.ready == it.wanted;
+        let can_move =
+            |copies: CopiesView| copies.hosts.len() == 3 && copies.ready == copies.wanted;
         let is_whole = async || {
             let mut is_whole = true;
             for nth in 0..3 {

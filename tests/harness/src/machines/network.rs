@@ -51,7 +51,7 @@ pub(super) fn is_isolated() -> bool {
     if is_inside() {
         return true;
     }
-    if !isolated().arg("true").output().is_ok_and(|it| it.status.success()) {
+    if !isolated().arg("true").output().is_ok_and(|output| output.status.success()) {
         skips::skip("three machines need root, unshare, and ip with bridges");
         return false;
     }

@@ -129,7 +129,7 @@ impl Plan {
 
     /// Whether the documented rules can end a process as hung in this round.
     pub fn may_end_as_hung(&self, round: &Round) -> bool {
-        round.has(|it| it == Step::Hang || it == Step::Crash && self.may_miss_child(round))
+        round.has(|step| step == Step::Hang || step == Step::Crash && self.may_miss_child(round))
     }
 
     /// Whether a manager's crashed child can stay away for too long.
@@ -157,8 +157,8 @@ impl Plan {
             Habit::Broken if self.has_manager() => misses,
             Habit::Broken | Habit::Fragile => {
                 // A machine that has failed before may get eight tries, with pauses of 32 s in sum.
-                let comes_round = self.rounds[..nth].iter().any(|it| it.habit.is_some())
-                    || round.has(|it| matches!(it, Step::Return(_) | Step::Mend(_)));
+                let comes_round = self.rounds[..nth].iter().any(|round| round.habit.is_some())
+                    || round.has(|step| matches!(step, Step::Return(_) | Step::Mend(_)));
                 let (tries, pauses) = if comes_round { (8, 32) } else { (3, 1) };
                 let each = if *habit == Habit::Fragile { start + FRAGILE_FOR + 5 } else { 3 };
                 machines * (tries * each + pauses)
@@ -192,10 +192,11 @@ impl Plan {
         let mut round = Round { leader: dice.pick(&ROLES), habit, steps };
         round.make_possible(dice);
         // A deploy has no deadline, so the owner mends one that hangs.
-        let can_hang = |it: Habit| it == Habit::Stuck || it == Habit::Broken && self.has_manager();
-        let deploy = troubles.into_iter().find(|it| matches!(it, Step::Deploy(_)));
+        let can_hang =
+            |habit: Habit| habit == Habit::Stuck || habit == Habit::Broken && self.has_manager();
+        let deploy = troubles.into_iter().find(|step| matches!(step, Step::Deploy(_)));
         if let Some(deploy) =
-            deploy.filter(|_| round.habit.as_ref().is_some_and(|it| can_hang(it.0)))
+            deploy.filter(|_| round.habit.as_ref().is_some_and(|habit| can_hang(habit.0)))
         {
             let at = round.ends_at() + 12;
             round.steps.extend(ROLES.map(|role| (at, Step::Mend(role))));
@@ -211,7 +212,7 @@ impl Plan {
         let first =
             dice.pick(&[Hang, Crash, Deploy(any), Restart(home), Cut(home), PowerOff(home)]);
         // No machine has two troubles.
-        let free: Vec<_> = ROLES.into_iter().filter(|it| first.role() != Some(*it)).collect();
+        let free: Vec<_> = ROLES.into_iter().filter(|role| first.role() != Some(*role)).collect();
         let other = dice.pick(&free);
         let block =
             Block(if self.hang_timeout > 30 { dice.between(20, 40) } else { dice.between(3, 7) });
@@ -235,7 +236,7 @@ impl Round {
 
     /// Whether the bot may hang after its node has closed the connection. It then has a start's deadline.
     fn may_hang_unconnected(&self) -> bool {
-        matches!(self.steps[0].1, Step::Cut(Role::Home)) && self.has(|it| it == Step::Hang)
+        matches!(self.steps[0].1, Step::Cut(Role::Home)) && self.has(|step| step == Step::Hang)
     }
 
     /// The time of the last step, or of the end of a block.
@@ -250,16 +251,16 @@ impl Round {
         let last = self.steps[1].0;
         let mut able = ROLES.to_vec();
         if let Some((Habit::Broken | Habit::Fragile, roles)) = &self.habit {
-            able.retain(|it| !roles.contains(it));
+            able.retain(|role| !roles.contains(role));
         }
         if able.is_empty() {
             able.push(dice.pick(&ROLES));
             self.steps.push((last + dice.between(6, 15), Step::Mend(able[0])));
         }
         let losses =
-            self.steps.iter().filter(|it| matches!(it.1, Step::Cut(_) | Step::PowerOff(_)));
+            self.steps.iter().filter(|step| matches!(step.1, Step::Cut(_) | Step::PowerOff(_)));
         let mut may_stay = true;
-        for role in losses.filter_map(|it| it.1.role()).collect::<Vec<_>>() {
+        for role in losses.filter_map(|loss| loss.1.role()).collect::<Vec<_>>() {
             if may_stay && able != [role] && dice.one_in(2) {
                 may_stay = false;
             } else {

@@ -72,7 +72,7 @@ impl Machines {
 
     /// Causes one trouble, for a test that keeps the time itself. It must also call [`Self::continue_restarts`].
     pub fn cause(&mut self, trouble: Trouble, pending: &mut PendingTroubles) {
-        let is_running = |nth| self.nodes.running().any(|it| it == nth);
+        let is_running = |nth| self.nodes.running().any(|running| running == nth);
         match trouble {
             Trouble::BotHangs => self.signal_bots("USR2"),
             Trouble::BotCrashes => self.signal_bots("KILL"),

@@ -62,7 +62,8 @@ fn strip(command: &mut Command) {
         let name = word.split_once('=').map_or("", |(name, _)| name);
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_')
     };
-    let before = command.words.iter().take_while(|it| KEYWORDS.contains(&&***it) || is_set(it));
+    let before =
+        command.words.iter().take_while(|word| KEYWORDS.contains(&&***word) || is_set(word));
     command.words.drain(..before.count());
 }
 

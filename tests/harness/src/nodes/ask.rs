@@ -32,7 +32,9 @@ impl Nodes {
     pub async fn drain(&self, nth: usize) {
         self.ask("drain", nth).await;
         let is_empty = |view: StatusView| {
-            view.shards.iter().all(|it| it.node.as_ref().is_some_and(|it| *it != name(nth)))
+            view.shards
+                .iter()
+                .all(|shard| shard.node.as_ref().is_some_and(|owner| *owner != name(nth)))
         };
         until("the node is empty", async || self.view(nth).await.is_some_and(is_empty)).await;
     }
@@ -92,17 +94,17 @@ impl Nodes {
     /// The node that runs a shard, as the first node knows it.
     pub async fn owner(&self, shard: ShardId) -> usize {
         let owner = self.view(0).await.expect("it answers").shards[shard.0 as usize].node.clone();
-        owner.and_then(|it| self.index_of(&it)).expect("it has an owner")
+        owner.and_then(|owner| self.index_of(&owner)).expect("it has an owner")
     }
 
     /// The leader, as the first node knows it.
     pub async fn leader(&self) -> usize {
         let leader = self.view(0).await.expect("it answers").leader;
-        leader.and_then(|it| self.index_of(&it)).expect("there is one")
+        leader.and_then(|leader| self.index_of(&leader)).expect("there is one")
     }
 
     pub async fn has_shards(&self, nth: usize) -> bool {
-        let owns = |view: StatusView| view.shards.iter().any(|it| it.node == Some(name(nth)));
+        let owns = |view: StatusView| view.shards.iter().any(|shard| shard.node == Some(name(nth)));
         self.view(nth).await.is_some_and(owns)
     }
 
@@ -141,8 +143,10 @@ impl Nodes {
         let running = self.running().count();
         for nth in self.running() {
             let Some(view) = self.view(nth).await else { return false };
-            let voters = view.nodes.iter().filter(|it| !it.lost && it.role != RaftRole::Learner);
-            let is_ready = view.health.is_some_and(|it| it.ready_shards == self.shards.get());
+            let voters =
+                view.nodes.iter().filter(|node| !node.lost && node.role != RaftRole::Learner);
+            let is_ready =
+                view.health.is_some_and(|health| health.ready_shards == self.shards.get());
             if !view.lease || view.leader.is_none() || voters.count() != running || !is_ready {
                 return false;
             }

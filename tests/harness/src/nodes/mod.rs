@@ -95,7 +95,7 @@ impl Nodes {
         // `TRIAL_FROM` names an earlier version for the first start, so that each later start is an upgrade.
         let first = env::var_os("TRIAL_FROM").map_or_else(|| built.clone(), PathBuf::from);
         let mut nodes = Self::prepare(&first, discord, shards, count).expect("a directory");
-        nodes.settings = settings.iter().map(|it| (*it).to_owned()).collect();
+        nodes.settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
         variables.iter().for_each(|(name, value)| nodes.set(name, value));
         (0..count).for_each(|nth| nodes.run(nth));
         nodes.program = built;
@@ -179,7 +179,7 @@ impl Nodes {
         if self.are_on_machines {
             let folder = self.file(nth, "");
             command.envs(env::var_os("PATH").map(|path| ("PATH", path)));
-            command.envs(["HOME", "TMPDIR"].map(|it| (it, &folder))).current_dir(&folder);
+            command.envs(["HOME", "TMPDIR"].map(|name| (name, &folder))).current_dir(&folder);
             command.env("APOLO_HTTP_ADDR", "0.0.0.0:3000");
         } else {
             command
@@ -190,7 +190,9 @@ impl Nodes {
                 .env("APOLO_HTTP_ADDR", self.addresses[nth].http.to_string())
                 .env("APOLO_QUIC_ADDR", self.addresses[nth].quic.to_string());
             if self.count() > 1 {
-                let peers = self.addresses[..self.expect].iter().map(|it| it.quic.to_string());
+                let peers = self.addresses[..self.expect]
+                    .iter()
+                    .map(|addresses| addresses.quic.to_string());
                 command.env("APOLO_PEERS", peers.collect::<Vec<_>>().join(","));
                 command.env("APOLO_EXPECT", self.expect.to_string());
             }
@@ -265,7 +267,7 @@ impl Nodes {
     }
 
     pub fn http_addresses(&self) -> Vec<SocketAddr> {
-        self.addresses.iter().map(|it| it.http).collect()
+        self.addresses.iter().map(|addresses| addresses.http).collect()
     }
 
     /// A path for one of a node's files, such as its `log`. Without an extension, it is the node's folder.

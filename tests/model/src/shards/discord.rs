@@ -24,7 +24,7 @@ pub(super) struct Discord {
 impl Discord {
     /// The owner resumes at the checkpoint, or identifies if it can't.
     pub(super) fn connect(&mut self, node: &mut Node) -> Option<()> {
-        if node.connection.is_some_and(|it| self.has(it.session)) {
+        if node.connection.is_some_and(|connection| self.has(connection.session)) {
             return None;
         }
         let checkpoint = node.facts.checkpoint;
@@ -44,7 +44,8 @@ impl Discord {
 
     /// The owner receives the next event.
     pub(super) fn send(&mut self, node: &mut Node, protocol: &Protocol) -> Option<()> {
-        let connection = node.connection.as_mut().filter(|it| self.has(it.session))?;
+        let connection =
+            node.connection.as_mut().filter(|connection| self.has(connection.session))?;
         let is_committed = connection.session == node.facts.session;
         connection.received += 1;
         self.has_sent = true;
@@ -54,7 +55,8 @@ impl Discord {
 
     /// An event's handler finishes.
     pub(super) fn handle(&mut self, node: &mut Node, sequence: u8) -> Option<()> {
-        let connection = node.connection.as_mut().filter(|it| sequence <= it.received)?;
+        let connection =
+            node.connection.as_mut().filter(|connection| sequence <= connection.received)?;
         connection.handled |= 1 << sequence;
         if connection.session == self.session {
             self.handled |= 1 << sequence;

@@ -121,7 +121,7 @@ impl Model for Protocol {
         let mut cluster = before.clone();
         match action {
             Action::Commit(entry) => cluster.commit(entry, self)?,
-            Action::Forget(entry) => cluster.proposals.retain(|it| *it != entry),
+            Action::Forget(entry) => cluster.proposals.retain(|proposal| *proposal != entry),
             Action::Lose(entry) => {
                 spend(&mut cluster.faults.losses)?;
                 cluster.propose(entry, self);

@@ -58,14 +58,18 @@ impl Node {
     /// Reports READY. The session gets the number after the last committed one, because its first number may belong to
     /// another session by now.
     pub(super) fn report_session(&mut self) -> Option<Entry> {
-        let connection = self.connection.as_mut().filter(|it| it.session != self.facts.session)?;
+        let connection = self
+            .connection
+            .as_mut()
+            .filter(|connection| connection.session != self.facts.session)?;
         connection.number = self.facts.checkpoint.session + 1;
         let connection = *connection;
         Some(Entry::StartSession(self.report(connection, 0)))
     }
 
     pub(super) fn report_progress(&self, protocol: &Protocol) -> Option<Entry> {
-        let connection = self.connection.filter(|it| it.session == self.facts.session)?;
+        let connection =
+            self.connection.filter(|connection| connection.session == self.facts.session)?;
         let is_contiguous = protocol.has(Rule::CheckpointIsContiguous);
         let sequence = if is_contiguous { connection.contiguous() } else { connection.highest() };
         let report = self.report(connection, sequence);

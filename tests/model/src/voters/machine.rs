@@ -112,7 +112,7 @@ impl Model for Protocol {
             offer(is_proposed && !cluster.committed.contains(&entry), Action::Commit(entry));
         }
         if let Some(pending) = cluster.pending {
-            let is_stored = self.is_quorum(cluster, pending, |it| it.stored == pending);
+            let is_stored = self.is_quorum(cluster, pending, |voter| voter.stored == pending);
             offer(is_stored, Action::Commit(Entry::Members(pending)));
             offer(cluster.term < self.elections, Action::Elect);
         } else {
@@ -155,13 +155,13 @@ impl Model for Protocol {
             }
             Action::ProposeLoss => {
                 (cluster.leader, cluster.membership_wait) = (None, 0);
-                cluster.voters.iter_mut().for_each(|it| it.confirmed = None);
+                cluster.voters.iter_mut().for_each(|voter| voter.confirmed = None);
             }
             Action::ProposeMembership(membership) => cluster.pending = Some(membership),
             Action::Elect => (cluster.term, cluster.pending) = (cluster.term + 1, None),
             Action::Store(node, membership) => cluster.voters[node].stored = membership,
             Action::Commit(entry) => {
-                cluster.pending.take_if(|it| entry == Entry::Members(*it));
+                cluster.pending.take_if(|membership| entry == Entry::Members(*membership));
                 cluster.committed.push(entry);
             }
             Action::Apply(node) => cluster.apply(node),
@@ -174,7 +174,7 @@ impl Model for Protocol {
         }
         if cluster.leader.is_none() {
             // They have no reader any more, and would only multiply the states.
-            cluster.voters.iter_mut().for_each(|it| it.promise_left = 0);
+            cluster.voters.iter_mut().for_each(|voter| voter.promise_left = 0);
         }
         Some(cluster)
     }
@@ -187,7 +187,7 @@ impl Model for Protocol {
             Property::<Self>::sometimes(LEASED, |protocol, cluster| {
                 protocol
                     .lease(cluster)
-                    .is_some_and(|it| it.position + 1 == protocol.memberships.len())
+                    .is_some_and(|membership| membership.position + 1 == protocol.memberships.len())
             }),
             Property::<Self>::sometimes(LOST, |_, cluster| cluster.is_lost()),
         ]
@@ -198,7 +198,7 @@ impl Protocol {
     /// The membership from which the node has a lease.
     fn lease(&self, cluster: &Cluster) -> Option<Membership> {
         let (named, _) = cluster.request?;
-        self.is_quorum(cluster, named, |it| it.has_promised).then_some(named)
+        self.is_quorum(cluster, named, |voter| voter.has_promised).then_some(named)
     }
 
     fn may_promise(&self, cluster: &Cluster, node: usize) -> bool {
@@ -223,7 +223,9 @@ impl Protocol {
     }
 
     fn may_propose_loss(&self, cluster: &Cluster) -> bool {
-        let Some(applied) = cluster.leader.map(|it| cluster.applied(it)) else { return false };
+        let Some(applied) = cluster.leader.map(|leader| cluster.applied(leader)) else {
+            return false;
+        };
         let counts = |voter: &Voter| {
             voter.confirmed.is_some_and(|left| self.meets(Rule::OutwaitPromises, left == 0))
         };

@@ -198,10 +198,11 @@ async fn a_consumer_that_got_a_damaged_copy_gets_all_guilds_and_their_list_after
     let beside = Beside::start(&discord, &[]).await;
     let all = discord.guild_ids(ShardId(0), ShardTotal::ONE).len();
     let shard = || beside.node.registry().shards().pop();
-    let written = || shard().and_then(|it| it.progress.written).map(|it| it.0 as usize);
+    let written =
+        || shard().and_then(|shard| shard.progress.written).map(|sequence| sequence.0 as usize);
     until("the guilds are written", async || written() > Some(all)).await;
     cut_in_half(&beside.directory.path().join("data/guilds/0"));
-    until("the damage is noticed", async || shard().is_some_and(|it| it.lacks_guilds)).await;
+    until("the damage is noticed", async || shard().is_some_and(|shard| shard.lacks_guilds)).await;
 
     let mut consumer = Consumer::connect(beside.address).await;
     consumer.say(&json!({ "type": "subscribe", "guilds": true })).await;

@@ -86,8 +86,9 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     let sent = || {
         let mut sessions = discord.truth().sessions.into_iter();
         let session = sessions.find(|session| session.id == own).expect("it continues");
-        let left_out = |it: &u64| session.skipped.iter().any(|range| range.contains(it));
-        (1..=session.last).filter(|it| !left_out(it)).collect::<BTreeSet<_>>()
+        let left_out =
+            |sequence: &u64| session.skipped.iter().any(|range| range.contains(sequence));
+        (1..=session.last).filter(|sequence| !left_out(sequence)).collect::<BTreeSet<_>>()
     };
     until("every event", async || handled.of(0).len() >= sent().len()).await;
     let sequences = handled.of(0);

@@ -55,11 +55,11 @@ async fn discord_py_is_kept_up_in_the_first_round_of_a_seed() {
 #[tokio::test]
 #[ignore = "long"]
 async fn the_bot_is_kept_up_in_every_seed() {
-    let seeds = env::var("TRIAL_SEEDS").map_or_else(|_| LONG_SEEDS.into(), |it| parse(&it));
+    let seeds = env::var("TRIAL_SEEDS").map_or_else(|_| LONG_SEEDS.into(), |text| parse(&text));
     if let [seed] = seeds[..] {
         return run(seed, usize::MAX).await;
     }
-    let at_once = env::var("TRIAL_AT_ONCE").map_or(AT_ONCE, |it| it.parse().expect("a number"));
+    let at_once = env::var("TRIAL_AT_ONCE").map_or(AT_ONCE, |text| text.parse().expect("a number"));
     let thread = std::thread::current();
     let start = |seed: u64| {
         let mut test = Command::new(env::current_exe().expect("a path"));
@@ -264,8 +264,11 @@ impl Trial<'_> {
     }
 
     async fn home(&self) -> Option<usize> {
-        let copies =
-            self.machines.copies(0).await.filter(|it| it.ready == 1 && it.hosts.len() == 3)?;
+        let copies = self
+            .machines
+            .copies(0)
+            .await
+            .filter(|copies| copies.ready == 1 && copies.hosts.len() == 3)?;
         let [row] = &copies.rows[..] else { return None };
         let home = self.machines.nodes.index_of(&row.node)?;
         let is_alone = (0..3).all(|nth| self.machines.bots(nth).len() == usize::from(nth == home));
@@ -290,7 +293,7 @@ impl Trial<'_> {
         for nth in 0..3 {
             let Some(view) = self.machines.nodes.view(nth).await else { continue };
             self.record.take_status(Instant::now(), nth, &view);
-            let troubles: Vec<_> = view.troubles.iter().map(|it| &it.text).collect();
+            let troubles: Vec<_> = view.troubles.iter().map(|trouble| &trouble.text).collect();
             lines.push(format!(
                 "{}: leader {:?}, {troubles:?}, {:?}",
                 name(nth),

@@ -121,7 +121,8 @@ impl Record {
         if view.health.is_some() && view.verdict() == HealthStatus::Healthy {
             self.healthy_at.push((asked_at, nth));
         }
-        self.counted = self.counted.max(view.gateway.as_ref().map_or(0, |it| it.backlog.dropped));
+        self.counted =
+            self.counted.max(view.gateway.as_ref().map_or(0, |gateway| gateway.backlog.dropped));
     }
 
     fn read(&mut self, nth: usize, line: &str, now: Instant) {
@@ -143,7 +144,7 @@ impl Record {
                 output.ready.push((process.to_owned(), now));
                 self.note(format_args!("{}: {line}", name(nth)));
             }
-            _ if TOLD.iter().any(|it| line.contains(it)) => {
+            _ if TOLD.iter().any(|text| line.contains(text)) => {
                 self.hangs += usize::from(line.contains("the bot hangs"));
                 self.note(format_args!("{}: {line:.200}", name(nth)));
             }
@@ -215,7 +216,7 @@ fn gaps(moments: &[Instant]) -> impl Iterator<Item = (Instant, Instant)> {
 impl MachineOutput {
     fn next_line(&mut self) -> Option<String> {
         self.file.read_until(b'\n', &mut self.line).expect("a file");
-        self.line.pop_if(|it| *it == b'\n')?;
+        self.line.pop_if(|byte| *byte == b'\n')?;
         Some(String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned())
     }
 }
@@ -225,7 +226,7 @@ impl Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let longest = gaps(&self.answered_at).map(|(from, to)| to - from).max().unwrap_or_default();
         let (lost, repeats) =
-            (self.lost().len(), self.answers.values().map(|it| it - 1).sum::<usize>());
+            (self.lost().len(), self.answers.values().map(|count| count - 1).sum::<usize>());
         write!(
             f,
             "longest outage {:.1} s; {} messages, {lost} lost, {} counted, {repeats} repeats, {} handlers cut short",

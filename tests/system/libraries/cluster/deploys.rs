@@ -93,11 +93,11 @@ async fn of_three_replicas_one_sends_the_reminders_and_a_spare_serves_once_that_
         chat.goes_on(100).await;
         assert_eq!(reported(&replicas, "reminder"), Vec::from_iter(texts(&stored)));
 
-        replicas.iter_mut().find(|it| it.is_ready()).expect("one is").kill().await;
+        replicas.iter_mut().find(|replica| replica.is_ready()).expect("one is").kill().await;
         chat.goes_on(100).await;
 
         repeated(&replicas, &chat.stop().await).await;
-        let ready = || replicas.iter().filter(|it| it.is_ready()).count();
+        let ready = || replicas.iter().filter(|replica| replica.is_ready()).count();
         until("a spare is ready", async || ready() == 2).await;
         assert_undisturbed(&replicas);
     }

@@ -19,9 +19,9 @@ async fn a_crash_of_the_entry_node_can_make_discord_js_count_a_new_member_twice(
     let Some((mut nodes, mut bot, guild, service)) = start(DISCORD_JS, 1).await else { return };
     until("the bot can resume, and Discord would repeat no guild", async || {
         let Some(view) = nodes.view(0).await else { return false };
-        let mut rows = view.gateway.iter().flat_map(|it| &it.bot_shards);
+        let mut rows = view.gateway.iter().flat_map(|row| &row.bot_shards);
         let shard = &view.shards[0];
-        rows.any(|it| it.status == BotShardStatus::Connected)
+        rows.any(|row| row.status == BotShardStatus::Connected)
             && shard.checkpoint >= shard.sequence
             && shard.checkpoint.0 > nodes.guilds().len() as u64
     })

@@ -70,6 +70,7 @@ async fn repeated(bots: &[Bot], messages: &[String]) -> usize {
 
 /// Checks that no bot has forgotten a guild, or noticed anything that has not happened at Discord.
 fn assert_undisturbed(bots: &[Bot]) {
-    let counts = ["forgot", "join", "leave", "outage"].map(|it| (it, reported(bots, it).len()));
+    let counts =
+        ["forgot", "join", "leave", "outage"].map(|name| (name, reported(bots, name).len()));
     assert!(counts.iter().all(|(_, count)| *count == 0), "{counts:?}");
 }

@@ -31,11 +31,11 @@ async fn kill_at_each_stage(nodes: &mut Nodes, spared: usize, first: usize) -> u
         let known = nodes.view(spared).await.map(|view| view.nodes).unwrap_or_default();
         leaders += known
             .iter()
-            .filter(|it| it.name == name(victim) && it.role == RaftRole::Leader)
+            .filter(|node| node.name == name(victim) && node.role == RaftRole::Leader)
             .count();
         nodes.kill(victim);
         nodes.run(victim);
-        until("it is back", async || nodes.view(victim).await.is_some_and(|it| it.lease)).await;
+        until("it is back", async || nodes.view(victim).await.is_some_and(|view| view.lease)).await;
     }
     leaders
 }
@@ -43,7 +43,7 @@ async fn kill_at_each_stage(nodes: &mut Nodes, spared: usize, first: usize) -> u
 /// How late the latest of the messages after the first `known` ones was, in milliseconds.
 fn longest_wait(bot: &Bot, known: usize) -> i64 {
     let reports = bot.reports("message");
-    reports[known..].iter().filter_map(|it| it["late"].as_i64()).max().unwrap_or_default()
+    reports[known..].iter().filter_map(|report| report["late"].as_i64()).max().unwrap_or_default()
 }
 
 /// `TRIAL_RESHARDINGS` is their number, and `TRIAL_RATE` the messages a second. With `TRIAL_BOT_SHARDS=1`, discord.js has

@@ -94,8 +94,9 @@ impl Gateway {
             let shard = shard_for_guild(GuildId(guild.parse().expect("an id")), total());
             assert_eq!(Some(shard), dropped, "guild {guild} had an outage");
         }
-        let calls = total().shards().flat_map(|it| discord.voice_channels(it, total()).into_keys());
+        let calls =
+            total().shards().flat_map(|shard| discord.voice_channels(shard, total()).into_keys());
         self.calls.retain(|guild| guilds.contains(guild));
-        assert_eq!(BTreeSet::from_iter(calls.filter(|it| guilds.contains(it))), self.calls);
+        assert_eq!(BTreeSet::from_iter(calls.filter(|guild| guilds.contains(guild))), self.calls);
     }
 }

@@ -216,7 +216,10 @@ impl Trial {
         let discord = &self.nodes.discord;
         let is_sent = async || {
             let truth = discord.truth();
-            let session = truth.sessions.iter().find(|it| it.shard == shard.0 && it.end.is_none());
+            let session = truth
+                .sessions
+                .iter()
+                .find(|session| session.shard == shard.0 && session.end.is_none());
             session.is_some_and(|session| session.sent == session.last)
         };
         until("every message is on its way", is_sent).await;

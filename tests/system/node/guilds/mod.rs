@@ -44,7 +44,8 @@ impl Cache {
 
 /// Stops a node with one shard so late that the next RESUME brings none of its ten guilds again.
 async fn stop_after_its_guilds(node: Node) {
-    let checkpoint = || node.state().shards().get(&ShardId(0)).map(|it| it.checkpoint().sequence.0);
+    let checkpoint =
+        || node.state().shards().get(&ShardId(0)).map(|shard| shard.checkpoint().sequence.0);
     until("the guilds are committed", async || checkpoint() > Some(11)).await;
     node.shutdown().await;
 }

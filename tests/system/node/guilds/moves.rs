@@ -46,7 +46,9 @@ async fn have_every_guild(nodes: &Nodes) {
 fn shown(nodes: &Nodes, id: GuildId) -> Option<Value> {
     let mut outputs =
         nodes.running().map(|nth| nodes.apolo(nth, &["guild", &id.to_string(), "--json"]));
-    serde_json::from_slice(&outputs.find(|it| it.status.success())?.stdout).ok().map(comparable)
+    serde_json::from_slice(&outputs.find(|output| output.status.success())?.stdout)
+        .ok()
+        .map(comparable)
 }
 
 #[tokio::test(flavor = "multi_thread")]

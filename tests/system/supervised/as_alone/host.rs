@@ -94,8 +94,11 @@ impl Host {
     /// The newest process that has got ready and still runs, unless it has the broken version.
     pub(super) fn good_process(&self) -> Option<Pid> {
         let ready = self.bot.reported("ready");
-        let good = ready.iter().filter_map(|it| it.split_once(' ')).filter(|it| it.1 != "broken");
-        good.filter_map(|it| Pid::from_raw(it.0.parse().ok()?)).rfind(|it| is_running(*it))
+        let good = ready
+            .iter()
+            .filter_map(|report| report.split_once(' '))
+            .filter(|words| words.1 != "broken");
+        good.filter_map(|words| Pid::from_raw(words.0.parse().ok()?)).rfind(|pid| is_running(*pid))
     }
 
     /// Whether no event would come again after a crash.
@@ -105,7 +108,7 @@ impl Host {
         }
         let node: SocketAddr = self.variables[0].1.parse().expect("an address");
         let status: Value = http::read_json(node, "/api/v1/status").await.unwrap_or_default();
-        let last = self.bot.discord.truth().sessions.last().map(|it| it.last);
+        let last = self.bot.discord.truth().sessions.last().map(|session| session.last);
         status["shards"][0]["checkpoint"].as_u64() == last
     }
 
@@ -113,10 +116,10 @@ impl Host {
     fn processes(&self) -> Vec<Pid> {
         let folder = self.bot.folder.path().canonicalize().expect("a folder");
         let all = fs::read_dir("/proc").expect("this is Linux").flatten();
-        all.filter(|it| {
-            fs::read_link(it.path().join("cwd")).is_ok_and(|it| it.starts_with(&folder))
+        all.filter(|entry| {
+            fs::read_link(entry.path().join("cwd")).is_ok_and(|path| path.starts_with(&folder))
         })
-        .filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?))
+        .filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
         .collect()
     }
 

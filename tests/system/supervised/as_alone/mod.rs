@@ -33,7 +33,7 @@ macro_rules! habits {
         #[test]
         fn each_row_of_the_table_has_a_test() {
             let mut tests = vec![$(stringify!($short),)* $(stringify!($long),)*];
-            let mut rows: Vec<_> = Row::all().into_iter().map(|it| it.habit().to_owned()).collect();
+            let mut rows: Vec<_> = Row::all().into_iter().map(|row| row.habit().to_owned()).collect();
             tests.sort_unstable();
             rows.sort_unstable();
 

@@ -63,7 +63,7 @@ impl<'a> Play<'a> {
         Box::pin(play.deploy()).await;
         Box::pin(play.failure()).await;
         Box::pin(play.restart()).await;
-        if way == Way::Apolo && row.values("flags").any(|it| it.contains("--hold-commands")) {
+        if way == Way::Apolo && row.values("flags").any(|flag| flag.contains("--hold-commands")) {
             // Held commands may run after the last cue. The verdict names those that never do.
             let _ = holds_within(DEADLINE, async || play.users.have_all_answers("restart")).await;
         }
@@ -79,14 +79,14 @@ impl<'a> Play<'a> {
         self.host.bot.write("version", "1");
         self.host.bot.write("clock", "");
         self.host.start();
-        self.until("the first start", async |it| it.host.good_process().is_some()).await;
-        self.until("the chat opens", async |it| it.users.say("hello").await).await;
+        self.until("the first start", async |play| play.host.good_process().is_some()).await;
+        self.until("the chat opens", async |play| play.users.say("hello").await).await;
         self.end_act().await;
     }
 
     async fn crash(&mut self) {
         let starts = self.begin_act("crash").await;
-        self.until("all events are handled", async |it| it.host.is_idle().await).await;
+        self.until("all events are handled", async |play| play.host.is_idle().await).await;
         if self.row.has("crash", "by itself") {
             self.users.say("cue crash end").await;
         } else {
@@ -166,21 +166,22 @@ impl<'a> Play<'a> {
         let readies = self.host.bot.reported("ready").len();
         // A bot that ends by itself would get these questions together with its cue.
         self.is_asking = self.act != "crash";
-        self.until("the next process starts", async |it| {
-            it.host.bot.reported("started").len() > starts || is_deploy && it.has_command_ended()
+        self.until("the next process starts", async |play| {
+            play.host.bot.reported("started").len() > starts
+                || is_deploy && play.has_command_ended()
         })
         .await;
         self.is_asking = true;
         self.host.bot.discord.grow(1);
         let done = self.cue("gap").await;
         if let Some(old) = self.host.good_process().filter(|_| is_deploy) {
-            let is_over = async |it: &mut Self| it.users.have_seen(&done) || !is_running(old);
+            let is_over = async |play: &mut Self| play.users.have_seen(&done) || !is_running(old);
             self.until("the old process answers", is_over).await;
         }
         self.users.allow_identify().await;
         fs::remove_file(self.host.bot.folder.path().join("hold")).expect("a file");
-        self.until("the next process is ready", async |it| {
-            it.host.bot.reported("ready").len() > readies || is_deploy && it.has_command_ended()
+        self.until("the next process is ready", async |play| {
+            play.host.bot.reported("ready").len() > readies || is_deploy && play.has_command_ended()
         })
         .await;
         self.is_in_gap = self.act == "failure";
@@ -189,7 +190,8 @@ impl<'a> Play<'a> {
     }
 
     async fn end_act(&mut self) {
-        self.until("a good process is ready", async |it| it.host.good_process().is_some()).await;
+        self.until("a good process is ready", async |play| play.host.good_process().is_some())
+            .await;
         (self.is_in_gap, self.is_asking) = (false, false);
         self.host.bot.discord.grow(1);
         self.host.type_in(&format!("{}\n", self.act));
@@ -213,17 +215,20 @@ impl<'a> Play<'a> {
 
     async fn cue_and_wait(&mut self, moment: &str) {
         let done = self.cue(moment).await;
-        self.until(&format!("the bot posts `{done}`"), async |it| it.users.have_seen(&done)).await;
+        self.until(&format!("the bot posts `{done}`"), async |play| play.users.have_seen(&done))
+            .await;
     }
 
     fn has_command_ended(&mut self) -> bool {
-        self.command.as_mut().is_some_and(|it| it.0.try_wait().expect("it is a child").is_some())
+        self.command
+            .as_mut()
+            .is_some_and(|command| command.0.try_wait().expect("it is a child").is_some())
     }
 
     /// Waits for apolo's command, and returns whether it has succeeded. `None` if there is none.
     async fn command_result(&mut self) -> Option<bool> {
         self.command.as_ref()?;
-        self.until("apolo's command ends", async |it| it.has_command_ended()).await;
+        self.until("apolo's command ends", async |play| play.has_command_ended()).await;
         Some(self.command.take()?.0.wait().expect("it is a child").success())
     }
 

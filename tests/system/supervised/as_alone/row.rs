@@ -19,7 +19,7 @@ impl Row {
     pub(super) fn all() -> Vec<Self> {
         let table = fs::read_to_string(habits_folder().join("table.txt")).expect("a file");
         let mut rows = Vec::<Self>::new();
-        for line in table.lines().filter(|it| !it.is_empty() && !it.starts_with('#')) {
+        for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some((name, value)) = line.trim().split_once(" = ") {
                 let row = rows.last_mut().expect("a habit comes first");
                 row.columns.push((name.to_owned(), value.to_owned()));
@@ -31,7 +31,7 @@ impl Row {
     }
 
     pub(super) fn of(habit: &str) -> Self {
-        Self::all().into_iter().find(|it| it.habit() == habit).expect("the table has the habit")
+        Self::all().into_iter().find(|row| row.habit() == habit).expect("the table has the habit")
     }
 
     pub(super) fn habit(&self) -> &str {
@@ -51,6 +51,6 @@ impl Row {
     }
 
     pub(super) fn has(&self, column: &str, value: &str) -> bool {
-        self.values(column).any(|it| it == value)
+        self.values(column).any(|known| known == value)
     }
 }

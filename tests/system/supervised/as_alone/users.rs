@@ -45,7 +45,7 @@ impl Users {
         self.say(&format!("pay {number}")).await;
         let command = json!({ "id": "77", "type": 1, "name": (number + 1).to_string() });
         let guilds = discord.guild_ids(ShardId(0), ShardTotal::ONE);
-        let guild = guilds.into_iter().find(|it| *it != HOME).expect("another guild");
+        let guild = guilds.into_iter().find(|guild| *guild != HOME).expect("another guild");
         // While one command of a user is held, their next ones do not run.
         let user = (1 << 40) + number as u64;
         discord.interact(guild, user, &command, None).expect("the bot is in the guild");
@@ -65,12 +65,13 @@ impl Users {
     }
 
     pub(super) fn have_all_answers(&self, act: &str) -> bool {
-        let mut questions = self.questions.iter().enumerate().filter(|(_, it)| it.act == act);
+        let mut questions =
+            self.questions.iter().enumerate().filter(|(_, question)| question.act == act);
         questions.all(|(number, _)| self.have_seen(&format!("answer {number}")))
     }
 
     pub(super) fn have_seen(&self, post: &str) -> bool {
-        self.posts.borrow().iter().any(|it| it == post)
+        self.posts.borrow().iter().any(|seen| seen == post)
     }
 }
 
@@ -89,8 +90,8 @@ async fn read_chat(client: Client, url: String, posts: watch::Sender<Vec<String>
         let Ok(state) = answer.json::<Value>().await else { return };
         revision = state["revision"].as_u64().expect("a number");
         let entries = state["entries"].as_array().expect("a list").iter();
-        let new = entries.filter(|it| it["kind"] == "message");
-        let texts = new.filter_map(|it| it["data"]["content"].as_str()).map(str::to_owned);
+        let new = entries.filter(|entry| entry["kind"] == "message");
+        let texts = new.filter_map(|entry| entry["data"]["content"].as_str()).map(str::to_owned);
         posts.send_modify(|all| all.extend(texts));
         sleep(READ_EVERY).await;
     }

@@ -34,12 +34,14 @@ impl Outcome {
     pub(super) fn count_posts(&mut self, act: &'static str, asked: &[Question], posts: &[String]) {
         let new = &posts[std::mem::replace(&mut self.posts_counted, posts.len())..];
         for post in new {
-            if ["due ", "notice ", "fault ", "aside "].iter().any(|it| post.starts_with(it)) {
+            if ["due ", "notice ", "fault ", "aside "].iter().any(|prefix| post.starts_with(prefix))
+            {
                 self.count(act, post);
             }
         }
         let Some(saved) = numbers(new, "saved ").last() else { return };
-        let paid = numbers(posts, "answer ").filter(|it| asked[*it].kind == "message").count();
+        let paid =
+            numbers(posts, "answer ").filter(|number| asked[*number].kind == "message").count();
         let unsaved = paid.cast_signed() - saved.cast_signed();
         if unsaved > std::mem::replace(&mut self.unsaved, unsaved) {
             self.count(act, "fault confirmed changes are lost");
@@ -50,7 +52,7 @@ impl Outcome {
     pub(super) fn count_answers(&mut self, asked: &[Question], posts: &[String]) {
         let answers: Vec<_> = numbers(posts, "answer ").collect();
         for (number, Question { act, kind, is_in_gap }) in asked.iter().enumerate() {
-            match answers.iter().filter(|it| **it == number).count() {
+            match answers.iter().filter(|answer| **answer == number).count() {
                 0 if *is_in_gap => self.count(act, &format!("aside {kind} is lost in the gap")),
                 0 => self.count(act, &format!("fault {kind} has no answer")),
                 1 => {}
@@ -64,7 +66,8 @@ impl Outcome {
 pub(super) fn complaints(row: &Row, alone: &Outcome, apolo: &Outcome) -> Vec<String> {
     let mut complaints = Vec::new();
     for key in alone.counts.keys().chain(apolo.counts.keys()).collect::<BTreeSet<_>>() {
-        let [alone, apolo] = [alone, apolo].map(|it| it.counts.get(key).copied().unwrap_or(0));
+        let [alone, apolo] =
+            [alone, apolo].map(|outcome| outcome.counts.get(key).copied().unwrap_or(0));
         let name = format!("{}: {}", key.0, key.1);
         let is_forbidden = apolo > 0 && row.values("never").any(|text| name.contains(text));
         if is_forbidden || is_worse(&key.1, alone, apolo) {
@@ -84,7 +87,7 @@ fn is_worse(what: &str, alone: usize, apolo: usize) -> bool {
 }
 
 fn numbers<'a>(posts: &'a [String], start: &'a str) -> impl Iterator<Item = usize> {
-    posts.iter().filter_map(move |it| it.strip_prefix(start)?.parse().ok())
+    posts.iter().filter_map(move |post| post.strip_prefix(start)?.parse().ok())
 }
 
 #[test]

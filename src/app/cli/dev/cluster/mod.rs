@@ -198,7 +198,7 @@ async fn live(
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
     let limit = arguments.run_for.map(|span| Instant::now() + span);
-    let last_call = own_bot.as_ref().map(|it| it.last_call.clone()).unwrap_or_default();
+    let last_call = own_bot.as_ref().map(|bot| bot.last_call.clone()).unwrap_or_default();
     let started = run.panel.bot.clone();
     let watched = async {
         run.watch(stop, limit).await?;
@@ -412,7 +412,7 @@ impl ClusterRun {
     /// Follows a resharding, tends the nodes, and prints what has happened.
     fn tend(&mut self) -> Result<(), CommandFailure> {
         let live =
-            self.seen.borrow().view.as_ref().and_then(|it| Some(it.resharding.as_ref()?.total));
+            self.seen.borrow().view.as_ref().and_then(|view| Some(view.resharding.as_ref()?.total));
         self.total = live.map_or(self.total, |total| total as usize);
         let lines = self.tend_nodes()?;
         if !lines.is_empty() {

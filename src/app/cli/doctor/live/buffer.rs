@@ -53,7 +53,8 @@ async fn leave_unacknowledged(
     let after = session.freeze_named(u64::MAX);
     session.asked_at = None;
     let made = session.make_events(count, session.source).await;
-    let (events, asked_at) = (session.last() - after, session.asked_at.map(|it| it - after));
+    let (events, asked_at) =
+        (session.last() - after, session.asked_at.map(|sequence| sequence - after));
     let (events, end) = match made {
         Ok(0) => (0, Ok(Replay::Came { came: 0, wanted: 0 })),
         Ok(_) => (events, Ok(session.replay(after, None).await?)),
@@ -88,7 +89,7 @@ impl fmt::Display for Overflow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { events, asked_at, end, replayed } = self;
         let asked = asked_at
-            .map_or_else(|| "no op 1 came".to_owned(), |it| format!("op 1 came after {it}"));
+            .map_or_else(|| "no op 1 came".to_owned(), |count| format!("op 1 came after {count}"));
         write!(f, "with {events} unacknowledged events, {asked}, and ")?;
         match end {
             Ok(replay @ Replay::Came { .. }) if !replay.is_complete() => {

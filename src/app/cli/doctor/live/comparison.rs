@@ -67,7 +67,8 @@ mod tests {
             let (name, guild) = ("TYPING_START".to_owned(), Some(GuildId(guild)));
             NotedEvent { name, guild, fingerprint, at: at(second) }
         };
-        let [first, second] = [first, second].map(|it| Vec::from_iter(it.iter().map(event)));
+        let [first, second] =
+            [first, second].map(|events| Vec::from_iter(events.iter().map(event)));
         compare([&first, &second], &[GuildId(1)].into(), &(at(2)..at(8)))
     }
 

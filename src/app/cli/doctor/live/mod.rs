@@ -135,7 +135,7 @@ async fn trial(
             tell("That is enough. Leave the guild quiet for the other trials.");
         } else {
             tell("Discord does not replay the answers to requests. Please add or remove a reaction each second until the report comes.");
-            all.iter_mut().for_each(|it| it.source = EventSource::User(options.watch));
+            all.iter_mut().for_each(|session| session.source = EventSource::User(options.watch));
         }
         let mut found = Box::pin(try_resumes(&mut all, options.resume_proxy)).await;
         found.push(events);
@@ -179,7 +179,9 @@ async fn try_resumes(
                 second.run("takeover", resumes::beside_open_socket).await,
                 second.run("away", resumes::after_absence).await,
                 second
-                    .run("address", async |it| resumes::from_other_address(it, proxy).await)
+                    .run("address", async |session| {
+                        resumes::from_other_address(session, proxy).await
+                    })
                     .await,
                 second.run("trim", resumes::behind_resume).await,
             ];
@@ -227,7 +229,7 @@ impl<'a> TrialSeries<'a> {
 
     /// The session of the last trial, or a new one if that is lost.
     async fn session(&mut self) -> Result<&mut TrialSession<'a>, String> {
-        if self.session.as_ref().is_some_and(|it| it.is_lost) {
+        if self.session.as_ref().is_some_and(|session| session.is_lost) {
             self.end().await;
         }
         let mut session = match self.session.take() {

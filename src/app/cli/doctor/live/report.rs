@@ -30,7 +30,7 @@ pub(in crate::app::cli::doctor) fn report(findings: &[Finding]) -> String {
     text.push('\n');
     let verdict_of = |check| {
         let mut finished = findings.iter().filter(|finding| !finding.is_unfinished);
-        finished.find(|it| it.check == check).map(|it| it.verdict)
+        finished.find(|finding| finding.check == check).map(|finding| finding.verdict)
     };
     for (check, promise) in PROMISES {
         // Every move ends with a RESUME at an older event.
@@ -63,7 +63,7 @@ mod tests {
         ]);
 
         let verdict =
-            |(_, promise)| text.lines().find_map(|it| it.strip_suffix(promise)).unwrap().trim();
+            |(_, promise)| text.lines().find_map(|line| line.strip_suffix(promise)).unwrap().trim();
         let untested = "not tested";
         assert_eq!(
             PROMISES.map(verdict),

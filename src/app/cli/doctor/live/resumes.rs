@@ -33,7 +33,7 @@ pub(super) async fn replays_answers(session: &mut TrialSession<'_>) -> Result<bo
     session.make_events(REPLAYED_EVENTS / 2, EventSource::Requests).await?;
     let is_refused = matches!(session.replay(after, None).await?, Replay::Refused(_));
     // A refusal says nothing about the kind of events, and the next trial reports it.
-    Ok(is_refused || session.numbered.values().any(|it| it.is_answer))
+    Ok(is_refused || session.numbered.values().any(|event| event.is_answer))
 }
 
 /// Heartbeats name the checkpoint, and a new owner resumes there.

@@ -162,13 +162,14 @@ impl<'a> TrialSession<'a> {
             "properties": { "os": std::env::consts::OS, "browser": "apolo", "device": "apolo" },
         });
         session.socket.send(IDENTIFY, identify).await?;
-        let ready = session.wait_for("READY", |it| it.t.as_deref() == Some("READY")).await?;
+        let ready =
+            session.wait_for("READY", |payload| payload.t.as_deref() == Some("READY")).await?;
         session.id = ready["session_id"].as_str().unwrap_or_default().to_owned();
         session.resume_url = ready["resume_gateway_url"].as_str().unwrap_or(bot.url).to_owned();
         session.user = ready["user"]["id"].as_str().unwrap_or_default().to_owned();
         let guilds = ready["guilds"].as_array().into_iter().flatten();
         session.guilds =
-            guilds.filter_map(|it| it["id"].as_str()?.parse().ok().map(GuildId)).collect();
+            guilds.filter_map(|guild| guild["id"].as_str()?.parse().ok().map(GuildId)).collect();
         // Discord may treat the guilds after READY differently, so no trial should ask for them again.
         session.listen_until(Instant::now() + REPLAY_ENDS_WITHIN).await?;
         Ok(session)
@@ -262,7 +263,9 @@ impl<'a> TrialSession<'a> {
 
     fn replayable_after(&self, after: u64, source: EventSource) -> NumberedEvents {
         let later = self.numbered.range(after + 1..).map(|(sequence, event)| (*sequence, *event));
-        later.filter(|(_, it)| !it.is_answer || matches!(source, EventSource::Requests)).collect()
+        later
+            .filter(|(_, event)| !event.is_answer || matches!(source, EventSource::Requests))
+            .collect()
     }
 
     async fn resume_once(&self, after: u64, proxy: Option<&str>) -> Result<Self, Interruption> {
@@ -276,7 +279,7 @@ impl<'a> TrialSession<'a> {
         let resume =
             json!({ "token": self.bot.token.expose(), "session_id": self.id, "seq": after });
         next.socket.send(RESUME, resume).await?;
-        next.wait_for("RESUMED", |it| it.t.as_deref() == Some("RESUMED")).await?;
+        next.wait_for("RESUMED", |payload| payload.t.as_deref() == Some("RESUMED")).await?;
         next.listen_until(Instant::now() + REPLAY_ENDS_WITHIN).await?;
         Ok(next)
     }
@@ -292,7 +295,7 @@ impl<'a> TrialSession<'a> {
     pub(super) async fn confirm_events(&mut self) -> Result<(), Interruption> {
         self.beat().await?;
         for _ in 0..self.unacknowledged {
-            self.wait_for("answer to a heartbeat", |it| it.op == HEARTBEAT_ACK).await?;
+            self.wait_for("answer to a heartbeat", |payload| payload.op == HEARTBEAT_ACK).await?;
         }
         Ok(())
     }
@@ -331,7 +334,7 @@ impl<'a> TrialSession<'a> {
             numbered: NumberedEvents::new(),
             replayed: 0,
         };
-        let hello = session.wait_for("HELLO", |it| it.op == HELLO).await?;
+        let hello = session.wait_for("HELLO", |payload| payload.op == HELLO).await?;
         let every = std::num::NonZeroU32::deserialize(&hello["heartbeat_interval"]);
         let every = every.map_err(|_| "HELLO has no heartbeat interval".to_owned())?;
         let every = Duration::from_millis(every.get().into());

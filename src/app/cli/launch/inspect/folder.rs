@@ -93,7 +93,7 @@ impl BotFolder {
             all.update(&file.checksum.to_le_bytes());
             files += 1;
         }
-        let newest = self.code_files().max_by_key(|it| it.1.modified).map(|it| shown(it.0));
+        let newest = self.code_files().max_by_key(|file| file.1.modified).map(|file| shown(file.0));
         Some(CodeVersion { checksum: all.finalize(), files, newest })
     }
 
@@ -110,24 +110,25 @@ impl BotFolder {
     fn all_code(&self, is_built: bool) -> impl Iterator<Item = (&PathBuf, &SeenFile)> {
         let typed: BTreeSet<_> =
             self.files.keys().filter_map(|path| names::stem(path, "ts mts cts tsx")).collect();
-        self.files.iter().filter(move |it| {
-            names::stem(it.0, "js mjs cjs jsx").is_some_and(|it| typed.contains(it)) == is_built
+        self.files.iter().filter(move |file| {
+            names::stem(file.0, "js mjs cjs jsx").is_some_and(|stem| typed.contains(stem))
+                == is_built
         })
     }
 
     /// Notes the code, those near the top first, and follows no link. Returns whether it has seen all code.
     fn list(&mut self) -> bool {
         // Under a supervisor that sets no folder, this would be the whole machine.
-        if fs::canonicalize(&self.root).is_ok_and(|it| it.parent().is_none()) {
+        if fs::canonicalize(&self.root).is_ok_and(|root| root.parent().is_none()) {
             return false;
         }
-        let identity = |it: &Metadata| (it.dev(), it.ino());
+        let identity = |metadata: &Metadata| (metadata.dev(), metadata.ino());
         let data_dir = fs::metadata(&self.data_dir).ok().as_ref().map(identity);
         let (mut folders, mut seen) = (VecDeque::from([PathBuf::new()]), 0);
         while let Some(folder) = folders.pop_front() {
             let entries = fs::read_dir(self.root.join(&folder)).into_iter().flatten().flatten();
             let entries: Vec<_> = entries.take(FOLDER_ENTRIES_MAX).collect();
-            let has = |name: &str| entries.iter().any(|it| it.file_name() == name);
+            let has = |name: &str| entries.iter().any(|entry| entry.file_name() == name);
             let (is_top, is_full) = (seen == 0, entries.len() == FOLDER_ENTRIES_MAX);
             let is_project = is_top || has("package.json");
             seen += entries.len();

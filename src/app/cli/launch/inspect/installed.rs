@@ -48,7 +48,7 @@ impl BuiltCode {
                     return None;
                 }
                 let path = folder.join(entry.file_name());
-                if entry.file_type().is_ok_and(|it| it.is_dir()) {
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     if entry.file_name() != "node_modules" {
                         folders.push(path);
                     }
@@ -66,7 +66,7 @@ impl BuiltCode {
         let old = std::mem::take(&mut self.files);
         for (file, path) in found {
             let touched = (file.ctime(), file.ctime_nsec());
-            let known = old.get(&path).filter(|it| it.0 == touched).map(|it| it.1);
+            let known = old.get(&path).filter(|entry| entry.0 == touched).map(|entry| entry.1);
             let sum = known.unwrap_or_else(|| checksum(&root.join(&path)));
             self.files.insert(path, (touched, sum));
         }
@@ -92,13 +92,13 @@ pub(super) fn packages(root: &Path) -> u32 {
     let mut all: Vec<_> =
         manifest(root).dependencies.into_keys().take(FOLDER_ENTRIES_MAX).map(installed).collect();
     let pythons = entries(root)
-        .filter(|it| it.join("pyvenv.cfg").exists())
-        .flat_map(|it| entries(&it.join("lib")));
-    for path in pythons.flat_map(|it| entries(&it.join("site-packages"))) {
+        .filter(|folder| folder.join("pyvenv.cfg").exists())
+        .flat_map(|environment| entries(&environment.join("lib")));
+    for path in pythons.flat_map(|python| entries(&python.join("site-packages"))) {
         let package = names::stem(&path, "dist-info").map(str::to_lowercase);
-        all.extend(
-            package.filter(|it| !is_among(it.split('-').next().unwrap_or_default(), INSTALLERS)),
-        );
+        all.extend(package.filter(|package| {
+            !is_among(package.split('-').next().unwrap_or_default(), INSTALLERS)
+        }));
     }
     all.sort_unstable();
     all.dedup();
@@ -106,7 +106,7 @@ pub(super) fn packages(root: &Path) -> u32 {
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(folder).into_iter().flatten().flatten().take(ENTRIES_MAX).map(|it| it.path())
+    fs::read_dir(folder).into_iter().flatten().flatten().take(ENTRIES_MAX).map(|entry| entry.path())
 }
 
 #[cfg(test)]
@@ -122,7 +122,8 @@ mod tests {
             (".venv/pyvenv.cfg", ""),
             (".venv/lib/python3.11/site-packages/discord_py-2.6.0.dist-info/RECORD", ""),
         ];
-        for (path, text) in usual.iter().chain(files).map(|it| (root.path().join(it.0), it.1)) {
+        for (path, text) in usual.iter().chain(files).map(|file| (root.path().join(file.0), file.1))
+        {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }

@@ -101,12 +101,12 @@ impl Inspector {
                 );
             }
             supervisor.show_folder(signs);
-            supervisor.findings.send_modify(|it| {
-                it.code = if is_alone { None } else { folder.code() };
-                it.has_launcher = has_launcher && copies.wanted().nth(1).is_some();
+            supervisor.findings.send_modify(|findings| {
+                findings.code = if is_alone { None } else { folder.code() };
+                findings.has_launcher = has_launcher && copies.wanted().nth(1).is_some();
             });
             let pause = (began.elapsed() * PAUSE_FACTOR).clamp(SCAN_EVERY, PAUSE_MAX);
-            let deploy = host.wait_for(|it| (it.deploy != last_deploy).then_some(()));
+            let deploy = host.wait_for(|copies| (copies.deploy != last_deploy).then_some(()));
             tokio::select! {
                 _ = timeout(pause, deploy) => {}
                 _ = replacements.changed() => {}
@@ -122,7 +122,9 @@ fn bots_token() -> Option<Token> {
 /// Tools that switch a link to a new release also delete the old ones.
 fn warn_if_left_behind(data_dir: &Path) {
     let Ok(first) = env::current_dir() else { return };
-    if data_dir.starts_with(&first) && fs::canonicalize(bot_folder()).is_ok_and(|it| it != first) {
+    if data_dir.starts_with(&first)
+        && fs::canonicalize(bot_folder()).is_ok_and(|folder| folder != first)
+    {
         warn!(
             "the data directory {} lies in an earlier release of the bot: before that is deleted, stop the node, move the directory, and set --data-dir",
             data_dir.display()

@@ -31,5 +31,5 @@ pub(super) fn stem<'a>(path: &'a Path, extensions: &str) -> Option<&'a str> {
 }
 
 pub(super) fn is_among(word: &str, list: &str) -> bool {
-    list.split(' ').any(|it| it == word)
+    list.split(' ').any(|other| other == word)
 }

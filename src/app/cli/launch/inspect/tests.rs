@@ -39,7 +39,7 @@ impl Checkout {
 
     fn checksum(&mut self) -> Option<u32> {
         self.1.scan();
-        self.1.code().map(|it| it.checksum)
+        self.1.code().map(|code| code.checksum)
     }
 }
 
@@ -48,7 +48,7 @@ fn only_the_text_of_the_sources_is_code() {
     let (mut one, mut other) = (Checkout::new(), Checkout::new());
     let beside = ".env levels.json config.json bot.log dist/bot.js lib/pay.js lib/pay.d.ts app.min.js \
                   node_modules/a/b.js env/bin/a.py .git/a.sh package-lock.json web/out/a.js";
-    [&one, &other].iter().for_each(|it| it.add("web/package.json", "{}"));
+    [&one, &other].iter().for_each(|checkout| checkout.add("web/package.json", "{}"));
 
     beside.split(' ').for_each(|path| other.add(path, "differs"));
     fs::write(other.0.path().join("bot.js"), "one\r\ntwo\r\n").unwrap();

@@ -43,13 +43,14 @@ impl LineSplitter {
             console::strip_ansi_codes(String::from_utf8_lossy(&raw).trim_end_matches('\r'))
                 .into_owned();
         for secret in
-            self.secrets.iter().map(Token::expose).filter(|it| it.len() >= SECRET_BYTES_MIN)
+            self.secrets.iter().map(Token::expose).filter(|secret| secret.len() >= SECRET_BYTES_MIN)
         {
             text = text.replace(secret, "<redacted>");
         }
         if is_cut {
             // The cut may have gone through a token.
-            let longest = self.secrets.iter().map(|it| it.expose().len()).max().unwrap_or(0);
+            let longest =
+                self.secrets.iter().map(|secret| secret.expose().len()).max().unwrap_or(0);
             text.truncate(text.floor_char_boundary(text.len().saturating_sub(longest)));
             text.push_str(" [cut]");
         }

@@ -109,29 +109,33 @@ impl FileReader {
 
     fn look(&mut self) {
         // 1. These come before the offsets, so that no write is missed.
-        let is_gone = |it: &Pid| {
+        let is_gone = |group: &Pid| {
             [test_kill_process, test_kill_process_group]
                 .iter()
-                .all(|test| test(*it) == Err(Errno::SRCH))
+                .all(|test| test(*group) == Err(Errno::SRCH))
         };
-        let ended: Vec<_> = self.writers.iter().map(|it| it.group).filter(is_gone).collect();
-        let Ok(length) = self.file.metadata().map(|it| it.len()) else { return };
+        let ended: Vec<_> =
+            self.writers.iter().map(|writer| writer.group).filter(is_gone).collect();
+        let Ok(length) = self.file.metadata().map(|metadata| metadata.len()) else { return };
         if length < self.taken.max(self.skipped) {
             // The file was emptied, as by logrotate.
             self.taken = 0;
             self.skipped = 0;
         }
         // 2. Give each process what lies before its offset.
-        let mut moved: Vec<_> =
-            self.writers.iter_mut().filter_map(|it| it.has_moved().then_some(it)).collect();
-        moved.sort_by_key(|it| it.offset);
+        let mut moved: Vec<_> = self
+            .writers
+            .iter_mut()
+            .filter_map(|writer| writer.has_moved().then_some(writer))
+            .collect();
+        moved.sort_by_key(|writer| writer.offset);
         for writer in moved {
             let _ = writer.read(&self.file, self.taken.max(self.skipped));
             self.taken = self.taken.max(writer.offset);
         }
         self.skipped = length;
         for FileWriter { lines, kept, .. } in
-            self.writers.extract_if(.., |it| ended.contains(&it.group))
+            self.writers.extract_if(.., |writer| ended.contains(&writer.group))
         {
             lines.finish().into_iter().for_each(|line| kept.push(line, UnixMillis::now()));
         }
@@ -140,7 +144,9 @@ impl FileReader {
 
 impl FileWriter {
     fn has_moved(&mut self) -> bool {
-        self.end.stream_position().is_ok_and(|it| std::mem::replace(&mut self.offset, it) != it)
+        self.end
+            .stream_position()
+            .is_ok_and(|position| std::mem::replace(&mut self.offset, position) != position)
     }
 
     fn read(&mut self, mut file: &File, from: u64) -> io::Result<()> {

@@ -43,7 +43,8 @@ impl Launcher for BotCommand {
         let mut process = self.process_with(&["--own-session"]);
         process.env("APOLO_START_ID", id.0.to_string());
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
-            process.envs(node.and_then(OwnBotLink::websocket_url).map(|it| (BOT_URL_VARIABLE, it)));
+            process
+                .envs(node.and_then(OwnBotLink::websocket_url).map(|url| (BOT_URL_VARIABLE, url)));
         }
         if let Some(BotShard { index, total }) = shard {
             process.envs([
@@ -54,8 +55,8 @@ impl Launcher for BotCommand {
             ]);
         }
         let reports = self.processes.add().ok();
-        process.envs(reports.as_ref().map(|it| ("APOLO_PROCESS_REPORTS", it.path())));
-        let reads_input = shard.is_none_or(|it| it.index == 0);
+        process.envs(reports.as_ref().map(|reports| ("APOLO_PROCESS_REPORTS", reports.path())));
+        let reads_input = shard.is_none_or(|shard| shard.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
         let capture = node.and_then(|node| {
             let unkept =
@@ -65,7 +66,7 @@ impl Launcher for BotCommand {
         let mut group = ProcessGroup::start(process, reads_input, terminal, reports)?;
         self.commits.note(group.id(), super::bot_folder());
         if let Some((capture, output)) = capture {
-            group.output = capture.start(output, group.id(), shard.map(|it| it.index))?;
+            group.output = capture.start(output, group.id(), shard.map(|shard| shard.index))?;
         }
         Ok(Box::new(group))
     }

@@ -94,13 +94,18 @@ impl OutputCapture {
     pub(super) fn of(command: &mut Command) -> io::Result<Self> {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let errors = File::from(io::stderr().as_fd().try_clone_to_owned()?);
-        let identity = |it: &File| it.metadata().map(|it| format!("{}:{}", it.dev(), it.ino()));
+        let identity = |file: &File| {
+            file.metadata().map(|metadata| format!("{}:{}", metadata.dev(), metadata.ino()))
+        };
         let (mut this, of_errors) = (Self::default(), identity(&errors)?);
         let is_shared = identity(&output)? == of_errors;
         let errors = this.add(errors, &FILES[1])?;
         let output = if is_shared { errors.try_clone()? } else { this.add(output, &FILES[0])? };
         // By this variable, a logger finds out that it writes to systemd's journal.
-        if Environment::of_process().raw("JOURNAL_STREAM").is_some_and(|it| *it == *of_errors) {
+        if Environment::of_process()
+            .raw("JOURNAL_STREAM")
+            .is_some_and(|stream| *stream == *of_errors)
+        {
             command.env("JOURNAL_STREAM", identity(&errors)?);
         }
         command.stdout(output).stderr(errors);
@@ -117,7 +122,7 @@ impl OutputCapture {
         if kind.is_file() {
             let file = file
                 .as_ref()
-                .map_err(|it| io::Error::other(format!("can't read the log file: {it}")))?;
+                .map_err(|error| io::Error::other(format!("can't read the log file: {error}")))?;
             let (end, offset) = file.open(destination)?;
             self.files.push((file, end.try_clone()?, offset));
             return Ok(end);
@@ -144,7 +149,7 @@ impl OutputCapture {
         bot_shard: Option<u32>,
     ) -> io::Result<PassedOutput> {
         let (kept, mut channels) = (node.of_process(pid, bot_shard), CHANNELS.lock().unpoisoned());
-        channels.retain(|it| it.strong_count() > 0);
+        channels.retain(|channel| channel.strong_count() > 0);
         let group = Pid::from_raw(pid.cast_signed()).expect("no process has the id 0");
         for (file, end, offset) in self.files {
             let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
@@ -167,7 +172,8 @@ impl PassedOutput {
     /// Waits until all that the ended process wrote has been passed on. Cancel safe.
     pub(super) async fn catch_up(&mut self) {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + PASSED_ON_WITHIN);
-        let is_behind = || self.channels.iter().filter_map(Weak::upgrade).any(|it| it.is_behind());
+        let is_behind =
+            || self.channels.iter().filter_map(Weak::upgrade).any(|channel| channel.is_behind());
         while is_behind() && Instant::now() < deadline {
             sleep(PASSED_ON_EVERY).await;
         }
@@ -176,13 +182,18 @@ impl PassedOutput {
 
 /// Gives the bot's terminals the size of apolo's.
 pub(super) fn resize_terminals() {
-    CHANNELS.lock().unpoisoned().iter().filter_map(Weak::upgrade).for_each(|it| it.resize());
+    CHANNELS
+        .lock()
+        .unpoisoned()
+        .iter()
+        .filter_map(Weak::upgrade)
+        .for_each(|channel| channel.resize());
 }
 
 /// Waits until the output of the ended processes has been passed on.
 pub(in crate::app::cli) fn flush_bot_output() {
     let began = Instant::now();
-    let is_read = || CHANNELS.lock().unpoisoned().iter().any(|it| it.strong_count() > 0);
+    let is_read = || CHANNELS.lock().unpoisoned().iter().any(|channel| channel.strong_count() > 0);
     while is_read() && began.elapsed() < PASSED_ON_WITHIN {
         thread::sleep(PASSED_ON_EVERY);
     }
@@ -218,10 +229,10 @@ impl OutputChannel {
             };
             let (parts, now) =
                 (buffer[..count].split_inclusive(|byte| *byte == b'\n'), UnixMillis::now());
-            parts.clone().filter_map(|it| lines.take(it)).for_each(|line| kept.push(line, now));
+            parts.clone().filter_map(|part| lines.take(part)).for_each(|line| kept.push(line, now));
             // Line by line, because a pipe mixes long writes with those of others. A closed output must not end the bot.
-            parts.for_each(|it| {
-                write_line(&self.destination, it).unwrap_or_else(|_| count_dropped_line())
+            parts.for_each(|part| {
+                write_line(&self.destination, part).unwrap_or_else(|_| count_dropped_line())
             });
         }
         if let Some(line) = lines.finish() {

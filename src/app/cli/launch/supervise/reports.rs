@@ -62,7 +62,7 @@ impl RunningReports {
         let _ = lock.try_lock();
         let reports = Arc::new(ProcessReports { folder, _lock: lock });
         let mut all = self.all.lock().unpoisoned();
-        all.retain(|it| it.strong_count() > 0);
+        all.retain(|reports| reports.strong_count() > 0);
         all.push(Arc::downgrade(&reports));
         Ok(reports)
     }
@@ -70,7 +70,7 @@ impl RunningReports {
     /// Whether all processes use a library that the scripts don't know. This blocks.
     pub(super) fn show_unknown_library(&self) -> bool {
         let all: Vec<_> = self.all.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
-        !all.is_empty() && all.iter().all(|it| it.has("unknown"))
+        !all.is_empty() && all.iter().all(|reports| reports.has("unknown"))
     }
 
     /// Whether a copy has started the bot in further processes. This blocks.
@@ -112,9 +112,11 @@ impl ProcessReports {
     }
 
     pub(super) fn read(&self) -> ProcessReport {
-        let [bound, refused] = ["listens-", "refused-"].map(|it| self.values(it).collect());
-        let [code_error, other_error] = ["broken-", "raised-"].map(|it| self.values(it).next());
-        let posted_at = self.path().join("posted").metadata().and_then(|it| it.modified()).ok();
+        let [bound, refused] = ["listens-", "refused-"].map(|prefix| self.values(prefix).collect());
+        let [code_error, other_error] =
+            ["broken-", "raised-"].map(|prefix| self.values(prefix).next());
+        let posted_at =
+            self.path().join("posted").metadata().and_then(|metadata| metadata.modified()).ok();
         ProcessReport { bound, refused, posted_at, code_error, other_error }
     }
 
@@ -124,7 +126,7 @@ impl ProcessReports {
 
     fn values<T: std::str::FromStr>(&self, prefix: &str) -> impl Iterator<Item = T> {
         let files = fs::read_dir(self.path()).into_iter().flatten().flatten().take(FILES_MAX);
-        files.filter_map(move |it| it.file_name().to_str()?.strip_prefix(prefix)?.parse().ok())
+        files.filter_map(move |file| file.file_name().to_str()?.strip_prefix(prefix)?.parse().ok())
     }
 }
 

@@ -49,7 +49,7 @@ pub(in crate::app::cli) fn caught(
     let mut streams = Vec::new();
     for &kind in kinds {
         let mut caught = signal(SignalKind::from_raw(kind.as_raw()))?;
-        streams.push(stream::poll_fn(move |it| caught.poll_recv(it)).map(move |()| kind));
+        streams.push(stream::poll_fn(move |context| caught.poll_recv(context)).map(move |()| kind));
     }
     Ok(stream::select_all(streams))
 }
@@ -127,7 +127,7 @@ impl TerminalWatch {
 
     /// Whether the SIGHUP that has just come is that of the terminal's end.
     pub(in crate::app::cli) async fn has_hung_up(watch: Option<&Self>) -> bool {
-        if watch.is_none_or(|it| it.0.is_finished()) {
+        if watch.is_none_or(|watch| watch.0.is_finished()) {
             return false;
         }
         if has_terminal() {

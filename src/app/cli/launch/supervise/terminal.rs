@@ -72,14 +72,16 @@ impl Drop for TerminalUse {
 /// Waits until a pseudo-terminal can be read, and copies each change of its modes to apolo's terminal. curses sets the
 /// modes of its input through its output.
 pub(super) fn mirror_modes(pseudo: &File, known: &mut Termios, real: &File) {
-    let essence = |it: &Termios| {
+    let essence = |modes: &Termios| {
         let waits =
-            [SpecialCodeIndex::VMIN, SpecialCodeIndex::VTIME].map(|at| it.special_codes[at]);
-        (it.input_modes, it.output_modes, it.local_modes, waits)
+            [SpecialCodeIndex::VMIN, SpecialCodeIndex::VTIME].map(|at| modes.special_codes[at]);
+        (modes.input_modes, modes.output_modes, modes.local_modes, waits)
     };
     loop {
         let ready = poll(&mut [PollFd::new(pseudo, PollFlags::IN)], Some(&MODES_EVERY));
-        if let Some(mut modes) = tcgetattr(pseudo).ok().filter(|it| essence(it) != essence(known)) {
+        if let Some(mut modes) =
+            tcgetattr(pseudo).ok().filter(|modes| essence(modes) != essence(known))
+        {
             known.clone_from(&modes);
             modes.output_modes.insert(OutputModes::OPOST);
             set_modes(real, &modes);

@@ -94,9 +94,10 @@ impl LaunchedProcess for ProcessGroup {
 
     fn signal_detached(&mut self, signal: Signal) -> bool {
         let mut found = family(self.id());
-        found
-            .retain(|it| it.group != self.id() && !self.detached.iter().any(|old| old.is_same(it)));
-        found.iter().for_each(|it| it.signal(signal));
+        found.retain(|process| {
+            process.group != self.id() && !self.detached.iter().any(|old| old.is_same(process))
+        });
+        found.iter().for_each(|process| process.signal(signal));
         let has_any = !found.is_empty();
         self.detached.extend(found);
         has_any
@@ -132,7 +133,7 @@ impl LaunchedProcess for ProcessGroup {
 
     fn signal(&mut self, signal: Signal) {
         if signal == Signal::KILL {
-            self.detached.iter().for_each(|it| it.signal(signal));
+            self.detached.iter().for_each(|process| process.signal(signal));
         }
         // A very young process has not begun its session yet.
         if kill_process_group(self.group, signal).is_err() && self.child.id().is_some() {

@@ -49,14 +49,14 @@ impl Channel {
         thread::Builder::new().spawn(move || {
             // A profile may have left its last line open.
             let mut line = Some(format!("\n{}", protocol::line(&Report::Hello(VERSION))));
-            while line.is_some_and(|it| io::stdout().write_all(it.as_bytes()).is_ok()) {
+            while line.is_some_and(|line| io::stdout().write_all(line.as_bytes()).is_ok()) {
                 line = outgoing.blocking_recv().as_ref().map(protocol::line);
             }
             let _ = has_written.send(());
         })?;
         let (read, mut lines) = mpsc::channel(1);
         thread::Builder::new().spawn(move || {
-            io::stdin().lines().map_while(Result::ok).all(|it| read.blocking_send(it).is_ok())
+            io::stdin().lines().map_while(Result::ok).all(|line| read.blocking_send(line).is_ok())
         })?;
         let ((incoming, requests), broken) =
             (mpsc::channel(REQUESTS_MAX), CancellationToken::new());

@@ -108,7 +108,7 @@ impl OwnNode {
     pub(super) async fn look(&self) -> Result<Cluster, String> {
         let late = Instant::now() + LEASE_WITHIN;
         while Instant::now() < late {
-            let view = self.client()?.view().await.map_err(|it| it.message())?;
+            let view = self.client()?.view().await.map_err(|failure| failure.message())?;
             if view.lease {
                 return Ok(Cluster::of(view));
             }
@@ -121,7 +121,8 @@ impl OwnNode {
         let (late, mut has_told) = (Instant::now() + MOVES_WITHIN, false);
         loop {
             let cluster = self.look().await?;
-            let stuck = cluster.copies.iter().find(|it| it.is_lost || nodes.contains(&it.node));
+            let stuck =
+                cluster.copies.iter().find(|copy| copy.is_lost || nodes.contains(&copy.node));
             let Some(copy) = stuck else { return Ok(cluster) };
             if Instant::now() >= late {
                 return Ok(cluster);
@@ -193,7 +194,7 @@ impl OwnNode {
             self.lock_stop().await?;
         }
         let client = self.change(&["stop"]).await?;
-        stop::until_stopped(&client).await.map(drop).map_err(|it| it.message())
+        stop::until_stopped(&client).await.map(drop).map_err(|failure| failure.message())
     }
 
     /// Ends `apolo stop`, and waits until the bot is ready.
@@ -235,7 +236,8 @@ impl OwnNode {
                 "{node} is not drained, because the bot runs there and would leave its files"
             );
             self.reporter.doing(text).await;
-        } else if cluster.members.iter().any(|it| it.name == node && !it.stays_drained) {
+        } else if cluster.members.iter().any(|member| member.name == node && !member.stays_drained)
+        {
             self.reporter.doing(format!("draining {node}, until it has the code")).await;
             // The note comes first, so that no drain is forgotten.
             let (key, value) = (node.to_owned(), KvText::Text("drained".to_owned()));
@@ -254,7 +256,7 @@ impl OwnNode {
             if except.contains(&key) {
                 continue;
             }
-            if cluster.members.iter().any(|it| it.name == key) {
+            if cluster.members.iter().any(|member| member.name == key) {
                 self.reporter.doing(format!("undraining {key}")).await;
                 self.change(&["undrain", &key]).await?;
             }
@@ -359,17 +361,17 @@ impl OwnNode {
 
     async fn ask<T: serde::de::DeserializeOwned>(&self, ask: KvAsk) -> Result<T, String> {
         let request = KvRequest { namespace: SHIP_NAMESPACE.to_owned(), ask };
-        self.client()?.post(&["kv"], &request).await.map_err(|it| it.message())
+        self.client()?.post(&["kv"], &request).await.map_err(|failure| failure.message())
     }
 
     async fn change(&self, path: &[&str]) -> Result<ApiClient, String> {
         let client = self.client()?;
-        client.change(path).await.map_err(|it| it.message())?;
+        client.change(path).await.map_err(|failure| failure.message())?;
         Ok(client)
     }
 
     /// Never an `apolo dev` that runs in the same folder.
     fn client(&self) -> Result<ApiClient, String> {
-        ApiClient::new(&self.config).map_err(|it| it.message())
+        ApiClient::new(&self.config).map_err(|failure| failure.message())
     }
 }

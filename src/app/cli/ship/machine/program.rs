@@ -44,8 +44,10 @@ pub(super) async fn run(
 ) -> Result<(), String> {
     let cannot_run = |error| format!("can't run {what}: {error}");
     let mut child = command.process_group(0).spawn().map_err(cannot_run)?;
-    let group =
-        child.id().and_then(|it| Pid::from_raw(it.cast_signed())).expect("it has just started");
+    let group = child
+        .id()
+        .and_then(|process| Pid::from_raw(process.cast_signed()))
+        .expect("it has just started");
     // Without this process, nothing would hold the folder's lock for it.
     let _tether = GroupTether::of(group);
     let (output, errors) = (child.stdout.take(), child.stderr.take());

@@ -306,7 +306,7 @@ impl<M: Machines> Prepared<'_, M> {
 
 impl Machine {
     fn has(&self, commit: &Commit) -> bool {
-        self.code.as_ref().is_some_and(|it| it.is_finished && it.passed == *commit)
+        self.code.as_ref().is_some_and(|code| code.is_finished && code.passed == *commit)
     }
 
     /// Whether the other machine has gone on from the commit that has last passed here.
@@ -346,7 +346,7 @@ impl<M: Machines> Shipment<'_, M> {
                 self.links.warn(&format!("{}: {why}", self.machines[*nth].label));
             }
         }
-        let cluster = answers.iter().rev().find_map(|(_, it)| it.cluster.clone().ok());
+        let cluster = answers.iter().rev().find_map(|(_, answer)| answer.cluster.clone().ok());
         let cluster = cluster.ok_or("no node answers")?;
         for (nth, opened) in answers {
             let machine = &mut self.machines[nth];
@@ -354,9 +354,10 @@ impl<M: Machines> Shipment<'_, M> {
                 Ok(own) => Some(cluster.member(&own.own_id).ok_or_else(|| {
                     format!("{} and the last machine belong to different clusters", machine.label)
                 })?),
-                Err(_) => {
-                    cluster.members.iter().find(|it| it.is_away && it.name == opened.usual_name)
-                }
+                Err(_) => cluster
+                    .members
+                    .iter()
+                    .find(|member| member.is_away && member.name == opened.usual_name),
             };
             machine.node = member.map(|member| member.name.clone());
             machine.has_node = opened.cluster.is_ok();
@@ -382,7 +383,8 @@ impl<M: Machines> Shipment<'_, M> {
     /// Finds the machines that run the bot.
     fn find_hosts(&mut self, cluster: &Cluster) -> Result<(), String> {
         for copy in cluster.running() {
-            let found = self.machines.iter_mut().find(|it| it.node.as_ref() == Some(&copy.node));
+            let found =
+                self.machines.iter_mut().find(|machine| machine.node.as_ref() == Some(&copy.node));
             let found = if copy.is_lost { None } else { found };
             let Some(machine) = found else {
                 return Err(format!(
@@ -446,10 +448,10 @@ impl<M: Machines> Shipment<'_, M> {
         before: &Cluster,
         is_urgent: bool,
     ) -> Result<(), String> {
-        let unfinished = self.those(|it| it.runs_bot && !it.has(commit));
+        let unfinished = self.those(|machine| machine.runs_bot && !machine.has(commit));
         // An interrupted run may have changed the folder of a process that had just moved there.
         let is_running =
-            before.running().all(|it| it.commit.as_ref().is_none_or(|it| it == commit));
+            before.running().all(|copy| copy.commit.as_ref().is_none_or(|other| other == commit));
         if unfinished.is_empty() && is_running && stop != BotStop::ByTheOwner {
             return Ok(());
         }
@@ -474,9 +476,12 @@ impl<M: Machines> Shipment<'_, M> {
     /// On another machine, a deploy would try the old code.
     async fn check_unmoved(&self) -> Result<(), String> {
         let cluster = self.look(Step::Look).await?;
-        let is_tried =
-            |node| self.machines.iter().any(|it| it.runs_bot && it.node.as_ref() == Some(node));
-        match cluster.running().find(|it| !is_tried(&it.node)) {
+        let is_tried = |node| {
+            self.machines
+                .iter()
+                .any(|machine| machine.runs_bot && machine.node.as_ref() == Some(node))
+        };
+        match cluster.running().find(|copy| !is_tried(&copy.node)) {
             Some(copy) => Err(format!(
                 "the bot has moved to {} meanwhile; if it crashes during the build, use --stop",
                 copy.node
@@ -508,13 +513,14 @@ impl<M: Machines> Shipment<'_, M> {
             return (broken, if may_be_stopped { BotLeft::Unknown } else { BotLeft::Started });
         };
         // This proves the folders, and ends the status's warning. In a broken folder, it could end a process that works.
-        let is_safe = broken.len() < changed.len() && !broken.iter().any(|it| now.has_copy_on(it));
+        let is_safe =
+            broken.len() < changed.len() && !broken.iter().any(|node| now.has_copy_on(node));
         if stop == BotStop::No
             && is_safe
             && now.has_started_since(before)
             && self.deploy(true).await.is_err()
         {
-            broken.extend(now.running().map(|it| it.node.clone()));
+            broken.extend(now.running().map(|copy| copy.node.clone()));
             broken.dedup();
         }
         self.drain(&broken).await;
@@ -528,8 +534,8 @@ impl<M: Machines> Shipment<'_, M> {
     }
 
     async fn await_moves(&self) -> Option<Cluster> {
-        let silent = self.machines.iter().filter(|it| !it.is_connected.get());
-        let step = Step::AwaitMoves(silent.filter_map(|it| it.node.clone()).collect());
+        let silent = self.machines.iter().filter(|machine| !machine.is_connected.get());
+        let step = Step::AwaitMoves(silent.filter_map(|machine| machine.node.clone()).collect());
         let now = self.look(step).await;
         now.inspect_err(|why| self.links.warn(&format!("{why}, so none is drained"))).ok()
     }

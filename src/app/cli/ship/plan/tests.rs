@@ -133,7 +133,7 @@ impl Fake {
             }
             _ => {}
         }
-        let found = self.mishaps.iter().position(|it| it.0 == name);
+        let found = self.mishaps.iter().position(|mishap| mishap.0 == name);
         match found.map(|at| self.mishaps.remove(at).1) {
             Some(Mishap::Fails) => return Err(StepError::Failed("no".to_owned())),
             Some(Mishap::Breaks) => return Err(StepError::Unreachable("cut".to_owned())),
@@ -142,8 +142,8 @@ impl Fake {
                 self.cluster
                     .copies
                     .iter_mut()
-                    .filter(|it| it.node == NAMES[nth])
-                    .for_each(|it| *it = copy("a"));
+                    .filter(|copy| copy.node == NAMES[nth])
+                    .for_each(|placed| *placed = copy("a"));
                 return Err(StepError::Unreachable("dead".to_owned()));
             }
             Some(Mishap::MovesTo(node)) => self.cluster.copies = vec![copy(node)],
@@ -235,7 +235,7 @@ fn a_bot_that_moves_during_the_trial_fails_it() {
         let mut fake = Fake::new(&[(moment, Mishap::MovesTo("c"))]);
 
         assert_eq!(broken(fake.ship()), [""; 0]);
-        assert!(!fake.steps.iter().any(|it| it.ends_with("Update")), "{:?}", fake.steps);
+        assert!(!fake.steps.iter().any(|step| step.ends_with("Update")), "{:?}", fake.steps);
     }
 }
 

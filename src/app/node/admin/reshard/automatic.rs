@@ -122,7 +122,7 @@ impl AutoResharder {
 
     fn show(&self, obstacle: Option<String>) {
         let before = self.admin.obstacle.send_replace(obstacle.clone());
-        if let Some(reason) = obstacle.filter(|it| Some(it) != before.as_ref()) {
+        if let Some(reason) = obstacle.filter(|reason| Some(reason) != before.as_ref()) {
             tracing::warn!(target: "apolo::reshard", reason, "the bot should have more shards, and apolo can't add them by itself; see `apolo reshard`");
         }
     }

@@ -38,7 +38,7 @@ impl Shortage {
     pub(super) fn of(state: &State) -> Option<Self> {
         if state.has_outgrown_shards() {
             Some(Self::Closed)
-        } else if state.shards().values().any(|it| it.health().guild_count >= FULL_FROM) {
+        } else if state.shards().values().any(|shard| shard.health().guild_count >= FULL_FROM) {
             Some(Self::NearlyFull)
         } else {
             (state.gateway()?.recommended > state.cluster_config()?.total).then_some(Self::Foreseen)
@@ -49,7 +49,8 @@ impl Shortage {
 /// The next number of shards. `None` if none is likely to help.
 pub(super) fn next_total(state: &State) -> Option<ShardTotal> {
     let live = state.guild_counts().iter().filter(|(id, _)| !id.is_side());
-    let guilds: Vec<_> = live.flat_map(|(_, counts)| counts.guilds()).map(|it| it.guild).collect();
+    let guilds: Vec<_> =
+        live.flat_map(|(_, counts)| counts.guilds()).map(|count| count.guild).collect();
     let (gateway, present) = (state.gateway()?, state.cluster_config()?.total);
     if state.has_refused_total() {
         return after_refusal(present, &guilds, gateway.recommended);
@@ -140,7 +141,7 @@ mod tests {
         ] {
             let guilds: Vec<_> = (0..guilds).map(|nth: u64| GuildId((nth * step) << 22)).collect();
             let [present, recommended] =
-                [present, recommended].map(|it| ShardTotal::new(it).unwrap());
+                [present, recommended].map(|total| ShardTotal::new(total).unwrap());
 
             let total = choose(present, &guilds, recommended, 16);
 
@@ -151,7 +152,7 @@ mod tests {
     #[test]
     fn a_refused_total_gives_way_to_the_recommendation_unless_that_was_refused() {
         for (present, expected) in [(2, Some(16)), (20, Some(16)), (16, None), (32, None)] {
-            let [present, recommended] = [present, 16].map(|it| ShardTotal::new(it).unwrap());
+            let [present, recommended] = [present, 16].map(|total| ShardTotal::new(total).unwrap());
 
             assert_eq!(after_refusal(present, &[], recommended).map(ShardTotal::get), expected);
         }

@@ -128,16 +128,17 @@ pub(crate) fn view(state: &State, obstacle: Option<String>) -> Option<ReshardVie
     let sizes = state
         .shards()
         .iter()
-        .map(|(id, it)| FullestShard { shard: *id, guilds: it.health().guild_count });
-    let has_reported =
-        |it: &&Shard| it.health().status == ShardStatus::Ready && it.health().last_check.is_some();
+        .map(|(id, shard)| FullestShard { shard: *id, guilds: shard.health().guild_count });
+    let has_reported = |shard: &&Shard| {
+        shard.health().status == ShardStatus::Ready && shard.health().last_check.is_some()
+    };
     Some(ReshardView {
         set: resharding.live.0,
         total: config.total.get(),
         intents: config.intents,
         delivering: state.shards().values().filter(has_reported).count(),
-        recommended: state.gateway().map(|it| it.recommended.get()),
-        fullest: sizes.max_by_key(|it| it.guilds)?,
+        recommended: state.gateway().map(|gateway| gateway.recommended.get()),
+        fullest: sizes.max_by_key(|shard| shard.guilds)?,
         side: resharding.side.as_ref().map(|side| side_set(state, side)),
         aborted: resharding.aborted.clone(),
         obstacle,
@@ -147,13 +148,16 @@ pub(crate) fn view(state: &State, obstacle: Option<String>) -> Option<ReshardVie
 fn side_set(state: &State, side: &SideSet) -> SideSetView {
     let rows = side.shards().iter().map(|(id, shard)| SideShardRow {
         shard: id.number(),
-        node: shard.assignment().and_then(|it| Some(state.nodes().get(&it.node)?.name.clone())),
+        node: shard
+            .assignment()
+            .and_then(|assignment| Some(state.nodes().get(&assignment.node)?.name.clone())),
         status: shard.health().status,
         guilds: shard.health().guild_count,
     });
     let shards: Vec<_> = rows.collect();
     let connected = shards.iter().filter(|row| row.status == ShardStatus::Ready).count();
-    let progress = side.attempt.as_ref().map(|it| it.progress.clone()).unwrap_or_default();
+    let progress =
+        side.attempt.as_ref().map(|attempt| attempt.progress.clone()).unwrap_or_default();
     let stage = match &side.attempt {
         None => ReshardStage::Calls,
         Some(attempt) if attempt.pause.is_some() => ReshardStage::Pausing,

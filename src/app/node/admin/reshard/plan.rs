@@ -91,9 +91,9 @@ fn check_total(state: &State, total: ShardTotal) -> Result<(), String> {
             "one of {total} shards would have {fullest} guilds, and Discord allows 2,500; choose more shards"
         ));
     }
-    let multiple = state
-        .gateway()
-        .map_or(1, |it| shard_multiple(guilds, it.recommended, it.limits.max_concurrency));
+    let multiple = state.gateway().map_or(1, |gateway| {
+        shard_multiple(guilds, gateway.recommended, gateway.limits.max_concurrency)
+    });
     if !total.get().is_multiple_of(multiple) {
         let next = total.get().next_multiple_of(multiple);
         return Err(format!(
@@ -119,9 +119,10 @@ pub(in crate::app::node) fn identifies_left(
             halt.code
         ));
     }
-    let (left, reserve) = (ledger.limits().map_or(0, |it| it.remaining), ledger.reserve());
+    let (left, reserve) = (ledger.limits().map_or(0, |limits| limits.remaining), ledger.reserve());
     let sessionless =
-        state.shards().values().filter(|it| !replaces && it.session().is_none()).count() as u32;
+        state.shards().values().filter(|shard| !replaces && shard.session().is_none()).count()
+            as u32;
     if needed + sessionless + reserve > left {
         return Err(format!(
             "this takes {} identifies, but only {left} are left today, and {reserve} of them are kept for shards that lose their session",
@@ -132,7 +133,10 @@ pub(in crate::app::node) fn identifies_left(
 }
 
 pub(super) fn connect_ms(state: &State, shards: u32) -> u64 {
-    whole_millis(identify_time(shards, state.ledger().limits().map_or(1, |it| it.max_concurrency)))
+    whole_millis(identify_time(
+        shards,
+        state.ledger().limits().map_or(1, |limits| limits.max_concurrency),
+    ))
 }
 
 fn check_node(name: &str, facts: &NodeFacts) -> Result<(), String> {

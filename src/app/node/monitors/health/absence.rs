@@ -133,13 +133,14 @@ pub(super) fn last_failover(state: &State) -> Option<Epoch> {
 pub(super) fn bot_silence(state: &State, nodes: &[ObservedNode]) -> Option<Duration> {
     let claims = state.claims();
     // In a deploy, the old process answers while the new one loads.
-    let is_assisted = claims.waiting().iter().any(|it| it.request == ClaimRequest::Fallback);
+    let is_assisted =
+        claims.waiting().iter().any(|waiter| waiter.request == ClaimRequest::Fallback);
     let silences = claims.granted().filter_map(|claim| {
         if !claim.is_resumable || claim.status != ClaimStatus::Connected {
             return (is_assisted && !claim.is_resumable).then_some(Duration::ZERO);
         }
         let name = &state.nodes().get(&claim.node)?.name;
-        let node = nodes.iter().find(|it| it.name == *name)?;
+        let node = nodes.iter().find(|node| node.name == *name)?;
         let ms = node.signs.bot_silent_ms.unwrap_or(0);
         (ms < BOT_SILENT_FROM_MS).then(|| node.silent_for + Duration::from_millis(ms))
     });

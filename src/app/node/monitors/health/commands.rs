@@ -36,7 +36,7 @@ impl CommandHistory {
             self.has_seen_answer = false;
         }
         self.has_seen_answer |=
-            recent.iter().any(|it| it.at(Received).zip(it.at(Answered)).is_some());
+            recent.iter().any(|ages| ages.at(Received).zip(ages.at(Answered)).is_some());
         if !self.has_seen_answer {
             return None;
         }
@@ -56,7 +56,7 @@ fn count(interactions: &[StageAges], uses_gateway: bool) -> CommandsView {
     let (mut apolo, mut bot, mut discord) = (Vec::new(), Vec::new(), Vec::new());
     // A callback alone may have any id.
     for ages in
-        interactions.iter().filter(|it| it.at(Received).or_else(|| it.at(Written)).is_some())
+        interactions.iter().filter(|ages| ages.at(Received).or_else(|| ages.at(Written)).is_some())
     {
         let (answered, accepted) = (ages.at(Answered), ages.at(Accepted));
         let went_elsewhere = !uses_gateway || answered.is_some();

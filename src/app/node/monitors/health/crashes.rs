@@ -52,11 +52,15 @@ impl CrashHistory {
     /// Takes the next state.
     pub(super) fn observe(&mut self, state: &State, now: Instant) {
         let is_first = std::mem::replace(&mut self.applied, state.applied()) == LogIndex::default();
-        self.streaks.retain(|_, it| now - it.last < STREAK_GAP_MAX);
+        self.streaks.retain(|_, streak| now - streak.last < STREAK_GAP_MAX);
         let before = std::mem::replace(&mut self.seen, Arc::clone(state.copies()));
         for (id, copy) in &state.copies().placed {
-            let (was, shard) = (before.placed.get(id), copy.bot_shard.map_or(0, |it| it.index));
-            let ends = copy.report.restarts.saturating_sub(was.map_or(0, |it| it.report.restarts));
+            let (was, shard) =
+                (before.placed.get(id), copy.bot_shard.map_or(0, |bot_shard| bot_shard.index));
+            let ends = copy
+                .report
+                .restarts
+                .saturating_sub(was.map_or(0, |earlier| earlier.report.restarts));
             let restarts = ends + u32::from(was.is_none() && copy.reason == StartReason::Loss);
             if restarts > 0 {
                 *self.restarts.counts.entry(shard).or_default() += restarts;
@@ -80,7 +84,7 @@ impl CrashHistory {
                 streak.count += crashes;
                 streak.last = now;
                 streak.lacks_command = end_kind == Some(EndKind::CommandNotFound);
-                streak.nodes.extend(state.nodes().get(&copy.node).map(|it| it.name.clone()));
+                streak.nodes.extend(state.nodes().get(&copy.node).map(|node| node.name.clone()));
             }
         }
     }
@@ -98,21 +102,24 @@ impl CrashHistory {
 
     /// The bot shards that keep crashing, until they are ready.
     pub(super) fn crash_loop(&self, now: Instant) -> Option<CrashLoop> {
-        let ready = self.seen.placed.values().filter(|it| it.report.is_ready);
-        let ready: BTreeSet<_> = ready.map(|it| it.bot_shard.map_or(0, |it| it.index)).collect();
-        let lasting = self.streaks.iter().filter(|(shard, it)| {
-            it.count >= STREAK_MIN && now - it.last < STREAK_GAP_MAX && !ready.contains(*shard)
+        let ready = self.seen.placed.values().filter(|copy| copy.report.is_ready);
+        let ready: BTreeSet<_> =
+            ready.map(|copy| copy.bot_shard.map_or(0, |bot_shard| bot_shard.index)).collect();
+        let lasting = self.streaks.iter().filter(|(shard, streak)| {
+            streak.count >= STREAK_MIN
+                && now - streak.last < STREAK_GAP_MAX
+                && !ready.contains(*shard)
         });
         let (shards, streaks): (Vec<u32>, Vec<&CrashStreak>) = lasting.unzip();
-        let seconds = (now - streaks.iter().map(|it| it.first).min()?).as_secs().max(1);
+        let seconds = (now - streaks.iter().map(|streak| streak.first).min()?).as_secs().max(1);
         let is_whole_bot = shards.len() >= self.seen.wanted().count();
-        let nodes: BTreeSet<_> = streaks.iter().flat_map(|it| &it.nodes).collect();
+        let nodes: BTreeSet<_> = streaks.iter().flat_map(|streak| &streak.nodes).collect();
         Some(CrashLoop {
             bot_shards: if is_whole_bot { Vec::new() } else { shards },
             nodes: nodes.into_iter().cloned().collect(),
-            crashes: streaks.iter().map(|it| it.count).sum(),
+            crashes: streaks.iter().map(|streak| streak.count).sum(),
             seconds,
-            lacks_command: streaks.iter().all(|it| it.lacks_command),
+            lacks_command: streaks.iter().all(|streak| streak.lacks_command),
         })
     }
 }

@@ -56,7 +56,8 @@ impl Delays {
     /// The share of the time that the process has waited for a processor, if that is too much.
     pub(super) fn starved_percent(&self) -> Option<u64> {
         let waited = whole_millis(self.ticks.iter().map(|(_, late)| *late).sum());
-        Some((waited * 100 / whole_millis(SPAN)).min(100)).filter(|it| *it >= WAITING_PERCENT_MIN)
+        Some((waited * 100 / whole_millis(SPAN)).min(100))
+            .filter(|percent| *percent >= WAITING_PERCENT_MIN)
     }
 
     fn overdue(&self, now: Instant) -> Duration {

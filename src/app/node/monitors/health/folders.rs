@@ -11,7 +11,7 @@ pub(super) fn add_to(
     folders: &BTreeMap<&str, FolderSigns>,
     sources_differ: bool,
 ) {
-    let changed = folders.iter().filter(|(_, it)| it.has_new_token);
+    let changed = folders.iter().filter(|(_, folder)| folder.has_new_token);
     copies.token_changed_on = changed.map(|(name, _)| (*name).to_owned()).collect();
     if !copies.token_changed_on.is_empty() {
         copies.warnings.push(format!(
@@ -23,11 +23,11 @@ pub(super) fn add_to(
     if !sources_differ {
         copies.warnings.extend(difference(
             folders,
-            |it| it.packages,
+            |folder| folder.packages,
             "installed packages",
             "install",
         ));
-        copies.warnings.extend(difference(folders, |it| it.built, "built files", "build"));
+        copies.warnings.extend(difference(folders, |folder| folder.built, "built files", "build"));
     }
 }
 
@@ -38,7 +38,9 @@ fn difference(
     verb: &str,
 ) -> Option<String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (name, checksum) in folders.iter().filter_map(|(name, it)| Some((*name, checksum(it)?))) {
+    for (name, checksum) in
+        folders.iter().filter_map(|(name, folder)| Some((*name, checksum(folder)?)))
+    {
         groups.entry(checksum).or_default().push(name);
     }
     let mut groups: Vec<_> = groups.values().map(|names| names.join(", ")).collect();

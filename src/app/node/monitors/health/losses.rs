@@ -26,7 +26,7 @@ pub(super) fn recent(losses: Vec<(ShardId, EventLoss, Instant)>, now: Instant) -
     let mut causes = BTreeMap::<EventLoss, RecentLoss>::new();
     for (ShardId(shard), cause, _) in losses.into_iter().filter(|(.., at)| now < *at + SHOWN_FOR) {
         let first = RecentLoss { cause, shard, others: 0 };
-        causes.entry(cause).and_modify(|it| it.others += 1).or_insert(first);
+        causes.entry(cause).and_modify(|loss| loss.others += 1).or_insert(first);
     }
     causes.into_values().collect()
 }
@@ -59,10 +59,10 @@ mod tests {
         let losses = vec![omitted(2), (ShardId(2), EventLoss::Skipped, now), omitted(5)];
 
         let shown: Vec<_> =
-            recent(losses.clone(), now).iter().filter_map(|it| it.trouble("a")).collect();
+            recent(losses.clone(), now).iter().filter_map(|loss| loss.trouble("a")).collect();
 
         assert_eq!(
-            Vec::from_iter(shown.iter().map(|it| &it.kind)),
+            Vec::from_iter(shown.iter().map(|trouble| &trouble.kind)),
             ["eventsOmitted", "payloadSkipped"]
         );
         assert!(shown[0].text.contains("shard 2 and 1 more on a"), "{shown:?}");

@@ -128,12 +128,13 @@ impl HealthMonitor {
         let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
         // The last round may be a second older than the rest of the view.
         let is_connected = known.doubted.has_process(&absence::claim_statuses(state));
-        troubles.retain(|it| !is_connected || it.kind() != TroubleKind::NoBot);
+        troubles.retain(|trouble| !is_connected || trouble.kind() != TroubleKind::NoBot);
         let dropped_lines = apolo_base::telemetry::dropped_log_lines();
         if dropped_lines > 0 {
             troubles.push(Diagnosis::Log { dropped_lines }.trouble());
         }
-        let unserved_ms = Some(known.unserved_since.map_or(0, |it| whole_millis(it.elapsed())));
+        let unserved_ms =
+            Some(known.unserved_since.map_or(0, |since| whole_millis(since.elapsed())));
         StatusView { bot_name, commands: known.commands, troubles, unserved_ms, ..view }
     }
 
@@ -152,7 +153,7 @@ impl HealthMonitor {
             let count = known.crashes.restarts.counts.get(&row.bot_shard.unwrap_or_default());
             row.silent = row.status == CopyStatus::Ready
                 && known.silent_copies.has(&row.node, row.bot_shard);
-            row.bot_restarts = count.map_or(row.restarts, |it| row.restarts.max(*it));
+            row.bot_restarts = count.map_or(row.restarts, |count| row.restarts.max(*count));
         }
         let fresh = known.heard.iter().filter(|(_, (at, _))| at.elapsed() < SILENT_FROM);
         let killed = fresh.clone().filter(|(_, (_, signs))| signs.killed_in_deploy);
@@ -174,12 +175,17 @@ impl HealthMonitor {
                 ));
             }
         }
-        for (id, usages) in fresh.map(|(id, (_, it))| (id, &it.copies)).chain([(&self.me, &own)]) {
-            let name = state.nodes().get(id).map(|it| &it.name);
-            for row in copies.rows.iter_mut().filter(|it| Some(&it.node) == name) {
-                row.usage = usages.iter().rfind(|it| it.0 == row.bot_shard).map(|it| it.1.clone());
-                let warning = row.usage.as_ref().and_then(|it| it.warning.as_ref());
-                copies.warnings.extend(warning.map(|it| format!("{} {it}", row.name())));
+        for (id, usages) in
+            fresh.map(|(id, (_, signs))| (id, &signs.copies)).chain([(&self.me, &own)])
+        {
+            let name = state.nodes().get(id).map(|node| &node.name);
+            for row in copies.rows.iter_mut().filter(|row| Some(&row.node) == name) {
+                row.usage = usages
+                    .iter()
+                    .rfind(|usage| usage.0 == row.bot_shard)
+                    .map(|usage| usage.1.clone());
+                let warning = row.usage.as_ref().and_then(|usage| usage.warning.as_ref());
+                copies.warnings.extend(warning.map(|warning| format!("{} {warning}", row.name())));
             }
         }
         let folder_of = |id| match known.heard.get(&id) {
@@ -187,7 +193,8 @@ impl HealthMonitor {
             None if id == self.me => self.copies.folder(),
             _ => None,
         };
-        let hosts = state.staying_hosts().filter_map(|(id, it)| Some((&*it.name, folder_of(id)?)));
+        let hosts =
+            state.staying_hosts().filter_map(|(id, host)| Some((&*host.name, folder_of(id)?)));
         folders::add_to(copies, &hosts.collect(), findings::sources_differ(state));
     }
 
@@ -225,7 +232,8 @@ impl HealthMonitor {
             interactions,
             nodes: others.chain([own]).collect(),
             bot_name: known.bot_name.clone(),
-            restarts: Some(known.crashes.restarts.clone()).filter(|it| !it.counts.is_empty()),
+            restarts: Some(known.crashes.restarts.clone())
+                .filter(|restarts| !restarts.counts.is_empty()),
         }
     }
 
@@ -337,7 +345,8 @@ impl HealthMonitor {
 
     fn own_signs(&self, now: Instant) -> NodeSigns {
         let groups = self.groups.0.iter().flat_map(Consumers::groups);
-        let groups: Vec<_> = groups.filter(|it| it.required || it.name == GROUP_DEFAULT).collect();
+        let groups: Vec<_> =
+            groups.filter(|group| group.required || group.name == GROUP_DEFAULT).collect();
         let losses = losses::recent(self.registry.losses(), now);
         let known = self.known();
         NodeSigns {
@@ -386,7 +395,7 @@ pub(in crate::app::node) fn troubles_at_start(name: &str, pulse: &Pulse) -> Vec<
 
 /// The bot's name in the READY of one of this node's shards.
 pub(in crate::app::node) async fn bot_name(registry: &ShardRegistry) -> Option<String> {
-    let guilds = registry.shards().into_iter().find_map(|it| registry.guilds(it.shard))?;
+    let guilds = registry.shards().into_iter().find_map(|shard| registry.guilds(shard.shard))?;
     let ready: Value = serde_json::from_str(&guilds.ready().await?).ok()?;
     ready["user"]["username"].as_str().map(str::to_owned)
 }

@@ -144,8 +144,11 @@ impl HealthRounds {
             troubles.extend(findings::troubles(&state, &mut self.failed_at, now));
             let crash_loop = self.monitor.known().crashes.crash_loop(now);
             let crash_loop = if state.bot_stop().is_stopped() { None } else { crash_loop };
-            troubles.extend(crash_loop.as_ref().map(|it| Diagnosis::BotCrashes(it).trouble()));
-            let lacks_shards = state.health().is_none_or(|it| it.status == HealthStatus::Critical);
+            troubles.extend(
+                crash_loop.as_ref().map(|crash_loop| Diagnosis::BotCrashes(crash_loop).trouble()),
+            );
+            let lacks_shards =
+                state.health().is_none_or(|health| health.status == HealthStatus::Critical);
             let is_unserved = lacks_shards || self.botless_since.is_some();
             lasting(&mut self.monitor.known().unserved_since, is_unserved, now);
             // 3. Tell.
@@ -212,7 +215,10 @@ impl HealthRounds {
             Leadership::Leading { .. } => true,
             // Raft names the last leader until there is another.
             Leadership::Following { leader } => leader.is_some_and(|leader| {
-                state.nodes().get(&leader).is_none_or(|it| !reach.missing.contains_key(&it.name))
+                state
+                    .nodes()
+                    .get(&leader)
+                    .is_none_or(|node| !reach.missing.contains_key(&node.name))
             }),
         };
         let awaits_bot = self.uses_gateway() || nodes.iter().any(|node| node.signs.awaits_bot);
@@ -328,8 +334,9 @@ impl HealthRounds {
         crash_loop: Option<CrashLoop>,
         troubles: Vec<Trouble>,
     ) {
-        let has_bot =
-            |troubles: &[Trouble]| troubles.iter().all(|it| it.kind() != TroubleKind::NoBot);
+        let has_bot = |troubles: &[Trouble]| {
+            troubles.iter().all(|trouble| trouble.kind() != TroubleKind::NoBot)
+        };
         let mut known = self.monitor.known();
         if has_bot(&known.troubles) != has_bot(&troubles) {
             self.timeline.push([Fact::of_the_bot(has_bot(&troubles))], UnixMillis::now());

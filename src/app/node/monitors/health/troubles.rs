@@ -116,7 +116,7 @@ impl ObservedCluster {
         if members < expected.min(VOTERS_SAFE) {
             return Some(Diagnosis::FewNodes { members, expected });
         }
-        let learner = &self.nodes.iter().find(|it| !it.is_voter && !it.is_lost)?.name;
+        let learner = &self.nodes.iter().find(|node| !node.is_voter && !node.is_lost)?.name;
         (self.voters < self.wanted_voters.min(VOTERS_SAFE))
             .then_some(Diagnosis::FewVoters { learner })
     }
@@ -126,8 +126,8 @@ impl ObservedCluster {
         let mut counts = BTreeMap::<&str, usize>::new();
         self.nodes
             .iter()
-            .filter(|it| !it.is_lost)
-            .for_each(|it| *counts.entry(&it.name).or_default() += 1);
+            .filter(|node| !node.is_lost)
+            .for_each(|node| *counts.entry(&node.name).or_default() += 1);
         let (name, nodes) = counts.into_iter().find(|(_, nodes)| *nodes > 1)?;
         Some(Diagnosis::SameName { name, nodes })
     }
@@ -159,7 +159,7 @@ impl ObservedNode {
             self.of_its_bot(),
             signs.has_displaced_bot.then_some(NodeDiagnosis::BotDisplaced),
             signs.has_slow_client.then_some(NodeDiagnosis::ClientSlow),
-            signs.withheld_commands.map(|it| match it {
+            signs.withheld_commands.map(|withheld| match withheld {
                 WithheldCommands::Unheld => NodeDiagnosis::UnheldWithheld,
                 WithheldCommands::All => NodeDiagnosis::HeldWithheld,
             }),
@@ -167,17 +167,21 @@ impl ObservedNode {
             signs.starved_percent.map(|percent| NodeDiagnosis::Starved { percent }),
             signs.paused_ms.map(|ms| NodeDiagnosis::Paused { lasted: Duration::from_millis(ms) }),
             signs.renews_sessions.then_some(NodeDiagnosis::NewSessions),
-            signs
-                .webhook
-                .as_ref()
-                .and_then(|it| Some(NodeDiagnosis::WebhookFails { why: it.failure.as_ref()? })),
+            signs.webhook.as_ref().and_then(|webhook| {
+                Some(NodeDiagnosis::WebhookFails { why: webhook.failure.as_ref()? })
+            }),
         ];
         let losses = signs.losses.iter().filter_map(|loss| loss.trouble(&self.name));
-        found.into_iter().flatten().map(|it| it.trouble(&self.name)).chain(losses).collect()
+        found
+            .into_iter()
+            .flatten()
+            .map(|diagnosis| diagnosis.trouble(&self.name))
+            .chain(losses)
+            .collect()
     }
 
     fn of_its_absence(&self) -> Option<NodeDiagnosis<'_>> {
-        let silent_for = Some(self.silent_for).filter(|it| *it >= SILENT_FROM);
+        let silent_for = Some(self.silent_for).filter(|silence| *silence >= SILENT_FROM);
         if self.is_lost {
             return Some(NodeDiagnosis::Lost { silent_for });
         }
@@ -229,7 +233,9 @@ mod tests {
 
     fn kinds(cluster: &ObservedCluster) -> Vec<String> {
         let troubles = cluster.troubles().into_iter();
-        troubles.map(|it| format!("{} {}", it.kind, it.node.as_deref().unwrap_or("-"))).collect()
+        troubles
+            .map(|trouble| format!("{} {}", trouble.kind, trouble.node.as_deref().unwrap_or("-")))
+            .collect()
     }
 
     #[test]

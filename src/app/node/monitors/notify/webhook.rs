@@ -213,7 +213,7 @@ impl Outbox {
             match result {
                 // A newer message may have displaced it in the meantime.
                 Ok(_) | Err(WebhookError::Refused { .. }) => {
-                    drop(self.waiting().pop_front_if(|it| *it == message))
+                    drop(self.waiting().pop_front_if(|first| *first == message))
                 }
                 // Discord restricts addresses that go on after these answers.
                 Err(WebhookError::Gone(_)) => std::future::pending().await,
@@ -299,7 +299,7 @@ mod tests {
     async fn requests(texts: &[&str], errors: Vec<WebhookError>) -> (Vec<String>, Option<String>) {
         let (outbox, began) = (Outbox::default(), Instant::now());
         let (errors, seen) = (Mutex::new(errors.into_iter()), Mutex::new(Vec::new()));
-        texts.iter().for_each(|it| outbox.push(message(it)));
+        texts.iter().for_each(|text| outbox.push(message(text)));
         let post = |message: WebhookMessage| {
             seen.lock().unwrap().push(format!("{} {}", began.elapsed().as_secs(), message.content));
             std::future::ready(errors.lock().unwrap().next().map_or(Ok(Receipt::Webhook), Err))

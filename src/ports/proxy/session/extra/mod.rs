@@ -90,7 +90,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let mut knowledge =
             ProcessKnowledge::new(Library::of(&process.library), intents, Calls::of_others());
         let known = memory.into_known(now);
-        let is_unstarted = known.as_ref().is_none_or(|it| it.is_unstarted);
+        let is_unstarted = known.as_ref().is_none_or(|known| known.is_unstarted);
         let (ready_at, progress, presence, feeds) = match known {
             Some(known) => {
                 knowledge.take_guilds_of(known.knowledge);
@@ -174,10 +174,12 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         self.known
             .knowledge
             .set_intents(IntentFilter::new(process.intents, state.session_intents()));
-        std::mem::take(&mut self.connection.commands).into_iter().for_each(|it| self.command(it));
+        std::mem::take(&mut self.connection.commands)
+            .into_iter()
+            .for_each(|command| self.command(command));
         if self.ready_at.is_none()
             && self.reading.is_none()
-            && gateway.can_serve(process).map_err(|it| self.connection.refused(it))?
+            && gateway.can_serve(process).map_err(|error| self.connection.refused(error))?
             && role.are_guilds_listed()
             && gateway.reaches_discord()
         {
@@ -235,7 +237,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let wants_members = self.commands.has_asked_for_members();
         let is_needed = |event: &WaitingEvent| match event.name.as_str() {
             "GUILD_MEMBERS_CHUNK" | "RATE_LIMITED" => wants_members,
-            "GUILD_CREATE" => event.guild.is_some_and(|it| self.unavailable.contains(&it)),
+            "GUILD_CREATE" => event.guild.is_some_and(|guild| self.unavailable.contains(&guild)),
             _ => false,
         };
         self.has_joined_call
@@ -298,7 +300,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
 
     fn write_ready(&mut self, discords: String) -> Result<(), BotDisconnect> {
         let (state, process) = (self.connection.gateway.relay.state(), self.client.role.process());
-        let counted = state.guild_counts().values().flat_map(|it| it.guilds()).map(|it| it.guild);
+        let counted =
+            state.guild_counts().values().flat_map(|guild| guild.guilds()).map(|guild| guild.guild);
         let guilds: Vec<_> = counted.filter(|guild| process.bot_shard.has(*guild)).collect();
         let ready = Ready::of(process, &self.connection.accepted.url, discords);
         let knowledge = &mut self.known.knowledge;
@@ -353,7 +356,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         let (state, intents) = (relay.state(), self.client.role.process().intents);
         let key_of = |guild: &GuildId| state.key_for_command(*guild, false);
         let Some(key) = self.unread.front().and_then(key_of) else { return };
-        let batch = self.unread.iter().take(BATCH).take_while(|it| key_of(it) == Some(key));
+        let batch = self.unread.iter().take(BATCH).take_while(|guild| key_of(guild) == Some(key));
         let batch = batch.map(|guild| (*guild, Sequence(u64::MAX))).collect();
         let with_members = self.known.knowledge.library().gets_members(intents);
         let reading = async move {
@@ -380,7 +383,7 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                     name == "GUILD_MEMBERS_CHUNK" && !self.commands.has_asked_for_members();
                 let is_known_guild = is_missed
                     && name == "GUILD_CREATE"
-                    && event.guild.is_some_and(|it| knowledge.is_available(it));
+                    && event.guild.is_some_and(|guild| knowledge.is_available(guild));
                 let is_new = feed.write(event.position, event.is_early);
                 if !is_new || !is_own || is_foreign_answer || is_known_guild {
                     return;
@@ -402,11 +405,13 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
                 }
             }
             UpdateContent::Guilds { guilds, is_anew } => {
-                let lacks = |it: &&GuildId| is_anew || !knowledge.is_available(**it);
-                let wanted = guilds.iter().filter(|it| own.has(**it) && knowledge.gets_guilds());
+                let lacks = |guild: &&GuildId| is_anew || !knowledge.is_available(**guild);
+                let wanted =
+                    guilds.iter().filter(|guild| own.has(**guild) && knowledge.gets_guilds());
                 self.unread.extend(wanted.filter(lacks));
                 if is_anew {
-                    let others: Vec<_> = knowledge.guilds().filter(|it| !source.has(*it)).collect();
+                    let others: Vec<_> =
+                        knowledge.guilds().filter(|guild| !source.has(*guild)).collect();
                     let leaves = knowledge.keep_guilds(
                         shard,
                         shards,

@@ -67,9 +67,9 @@ impl UpdateQueue {
                 },
             };
             self.bytes -= update.bytes();
-            let has_expired = event_of(&update).is_some_and(|it| {
-                let waited = now - at + Duration::from_millis(it.waited_ms.into());
-                it.name.as_str() == "INTERACTION_CREATE" && waited > ANSWERABLE_FOR
+            let has_expired = event_of(&update).is_some_and(|event| {
+                let waited = now - at + Duration::from_millis(event.waited_ms.into());
+                event.name.as_str() == "INTERACTION_CREATE" && waited > ANSWERABLE_FOR
             });
             if !has_expired {
                 return Some(NextUpdate { update, is_missed: false });
@@ -93,9 +93,9 @@ impl UpdateQueue {
             UpdateContent::Event(event) => match event.name.as_str() {
                 "INTERACTION_CREATE" => true,
                 // discord.py would discard the join of a member that a chunk has shown.
-                "GUILD_MEMBERS_CHUNK" => !self
-                    .delayed()
-                    .any(|it| it.guild == event.guild && it.name.as_str().starts_with("GUILD_")),
+                "GUILD_MEMBERS_CHUNK" => !self.delayed().any(|delayed| {
+                    delayed.guild == event.guild && delayed.name.as_str().starts_with("GUILD_")
+                }),
                 _ => false,
             },
         }
@@ -124,7 +124,7 @@ mod tests {
 
     fn drain(queue: &mut UpdateQueue, events_wait: bool, now: Instant) -> Vec<u64> {
         let all = from_fn(|| queue.pop(events_wait, now));
-        all.map(|it| event_of(&it.update).unwrap().position.sequence.0).collect()
+        all.map(|queued| event_of(&queued.update).unwrap().position.sequence.0).collect()
     }
 
     #[test]

@@ -249,7 +249,7 @@ impl SessionLife {
     /// Ends the wait for the process, if that is due.
     pub(super) fn follow_wait(&mut self, facts: WaitFacts, now: Instant) -> Option<WaitEnd> {
         let since = self.waits_since?;
-        let last_guilds = facts.loading_at.map_or(since, |it| it.max(since));
+        let last_guilds = facts.loading_at.map_or(since, |loading_at| loading_at.max(since));
         let late = (last_guilds + READY_WITHIN).min(since + READY_WITH_OTHERS_WITHIN);
         let is_ready =
             if facts.is_unknown { now >= since + GUILDS_USABLE_AFTER } else { !facts.is_starting };

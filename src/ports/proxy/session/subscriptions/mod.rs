@@ -161,7 +161,7 @@ impl Subscriptions {
         // A session that has begun during the pause may still lack guilds.
         let lacked = [Needs::Guilds, Needs::List]
             .into_iter()
-            .find(|needs| self.feeds.values().any(|it| it.needs == *needs));
+            .find(|needs| self.feeds.values().any(|feed| feed.needs == *needs));
         self.feeds =
             shards.map(|shard| (shard, ShardFeed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
     }
@@ -171,7 +171,11 @@ impl Subscriptions {
     pub(super) fn ask_for_guilds(&mut self) -> Vec<ShardId> {
         let known = self.feeds.values_mut().filter(|feed| feed.needs == Needs::Nothing);
         known.for_each(|feed| feed.needs = Needs::Guilds);
-        self.feeds.iter().filter(|(_, it)| it.needs == Needs::Guilds).map(|(id, _)| *id).collect()
+        self.feeds
+            .iter()
+            .filter(|(_, feed)| feed.needs == Needs::Guilds)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Subscribes to each shard that has another owner than its channel, or no channel. Returns the shards whose
@@ -192,7 +196,10 @@ impl Subscriptions {
                 && feed.loaded_from == owner_of(**shard);
             !is_done
                 && !waits
-                && feed.channel.as_ref().is_none_or(|it| Some(it.owner) != owner_of(**shard))
+                && feed
+                    .channel
+                    .as_ref()
+                    .is_none_or(|channel| Some(channel.owner) != owner_of(**shard))
         });
         let mut detached = Vec::new();
         for shard in moved.map(|(shard, _)| *shard).collect::<Vec<_>>() {
@@ -202,7 +209,8 @@ impl Subscriptions {
             let window = u32::try_from(WINDOWS_BYTES / self.feeds.len()).unwrap_or(u32::MAX);
             self.tags += 1;
             let tag = self.tags << 32 | u64::from(shard.0);
-            let feed = self.feeds.get_mut(&shard).filter(|it| matches!(it.stage, FeedStage::Asked));
+            let feed =
+                self.feeds.get_mut(&shard).filter(|feed| matches!(feed.stage, FeedStage::Asked));
             let Some((feed, owner)) = feed.zip(owner_of(shard)) else { continue };
             self.window = window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
             let ShardFeed { needs, written, handled, .. } = *feed;
@@ -224,7 +232,8 @@ impl Subscriptions {
         shard: ShardId,
         open: impl FnOnce(NodeId, Outlet<ToEntry>) -> Outlet<ToOwner>,
     ) {
-        let Some(channel) = self.feeds.get_mut(&shard).and_then(|it| it.channel.as_mut()) else {
+        let Some(channel) = self.feeds.get_mut(&shard).and_then(|feed| feed.channel.as_mut())
+        else {
             return;
         };
         self.tags += 1;
@@ -247,8 +256,8 @@ impl Subscriptions {
         if feed.may_be_lent && feed.needs == Needs::Nothing && !feed.is_released() {
             feed.needs = Needs::Guilds;
         }
-        self.events.retain(|it| it.shard != shard);
-        self.early_events.retain(|it| it.shard != shard);
+        self.events.retain(|event| event.shard != shard);
+        self.early_events.retain(|event| event.shard != shard);
         true
     }
 
@@ -330,8 +339,8 @@ impl Subscriptions {
     fn overtakes(&self, event: &WaitingEvent) -> bool {
         // If a chunk shows a member first, discord.py discards that member's join. So a chunk never overtakes its guild's
         // `GUILD_` events.
-        let comes_first = |it: &ShardEvent| {
-            it.event.guild == event.guild && it.event.name.as_str().starts_with("GUILD_")
+        let comes_first = |earlier: &ShardEvent| {
+            earlier.event.guild == event.guild && earlier.event.name.as_str().starts_with("GUILD_")
         };
         match event.name.as_str() {
             "INTERACTION_CREATE" => self.events_wait || self.events.len() >= OVERTAKEN_FROM,
@@ -428,8 +437,9 @@ impl Subscriptions {
 
     /// The shards whose guilds are not all written yet.
     pub(super) fn lacking_guilds(&self) -> impl Iterator<Item = ShardId> {
-        let lacks =
-            |it: &ShardFeed| it.needs == Needs::Guilds && !matches!(it.stage, FeedStage::Started);
+        let lacks = |feed: &ShardFeed| {
+            feed.needs == Needs::Guilds && !matches!(feed.stage, FeedStage::Started)
+        };
         self.feeds.iter().filter(move |(_, feed)| lacks(feed)).map(|(shard, _)| *shard)
     }
 }
@@ -447,10 +457,10 @@ impl Subscriptions {
 
     /// The guilds whose GUILD_CREATE or GUILD_DELETE is among the unwritten events.
     pub(super) fn unwritten_guilds(&self) -> impl Iterator<Item = GuildId> {
-        let events = self.events.iter().map(|it| &it.event);
+        let events = self.events.iter().map(|event| &event.event);
         events
-            .filter(|it| matches!(it.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE"))
-            .filter_map(|it| it.guild)
+            .filter(|event| matches!(event.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE"))
+            .filter_map(|event| event.guild)
     }
 
     /// Whether a request for members may be stuck behind the unwritten events: its answer is among them, or they fill
@@ -520,7 +530,8 @@ impl Subscriptions {
 
     /// Whether no owner can send this event again, because its shard has moved.
     pub(super) fn is_gone(&self, event: &WrittenEvent) -> bool {
-        !event.is_early && self.feeds.get(&event.shard).is_some_and(|it| event.position <= it.gone)
+        !event.is_early
+            && self.feeds.get(&event.shard).is_some_and(|feed| event.position <= feed.gone)
     }
 }
 
@@ -535,7 +546,8 @@ impl Subscriptions {
     /// owner that gets any back sends no more events on its channel. Returns whether there were any.
     pub(super) fn give_back(&mut self, held: Vec<WrittenEvent>) -> bool {
         let mut unwritten: BTreeMap<ShardId, Vec<Checkpoint>> = BTreeMap::new();
-        held.into_iter().for_each(|it| unwritten.entry(it.shard).or_default().push(it.position));
+        held.into_iter()
+            .for_each(|event| unwritten.entry(event.shard).or_default().push(event.position));
         for queue in [&mut self.events, &mut self.early_events] {
             queue.retain(|ShardEvent { shard, event }| {
                 let is_interaction = event.name.as_str() == "INTERACTION_CREATE";
@@ -548,7 +560,8 @@ impl Subscriptions {
         let has_any = !unwritten.is_empty();
         for (shard, events) in unwritten {
             // An owner that has not answered the subscription yet would take any message for the subscription's end.
-            let feed = self.feeds.get(&shard).filter(|it| !matches!(it.stage, FeedStage::Asked));
+            let feed =
+                self.feeds.get(&shard).filter(|feed| !matches!(feed.stage, FeedStage::Asked));
             if let Some(feed) = feed {
                 feed.send(ToOwner::GiveBack(events));
             }

@@ -69,7 +69,7 @@ impl Rig {
 
 impl Owner {
     fn received(&mut self) -> Vec<ToOwner> {
-        std::iter::from_fn(|| self.inbox.try_recv().ok().and_then(|(_, it)| it)).collect()
+        std::iter::from_fn(|| self.inbox.try_recv().ok().and_then(|(_, message)| message)).collect()
     }
 }
 
@@ -106,7 +106,7 @@ fn events_start_only_after_the_guilds_and_leave_out_what_those_contain() {
 
     assert!(matches!(owner.received()[..], [ToOwner::Start]));
     assert_eq!(
-        [7, 8].map(|it| rig.subscriptions.write(SHARD, &message(it), rig.now)),
+        [7, 8].map(|sequence| rig.subscriptions.write(SHARD, &message(sequence), rig.now)),
         [false, true]
     );
 }
@@ -115,7 +115,8 @@ fn events_start_only_after_the_guilds_and_leave_out_what_those_contain() {
 fn half_a_window_of_written_events_is_acknowledged_at_once() {
     let (mut rig, mut owner) = Rig::new(Needs::Nothing);
     let quarter = owner.subscribe.window / 4;
-    let large = |it| WaitingEvent { raw: " ".repeat(quarter as usize).into(), ..message(it) };
+    let large =
+        |sequence| WaitingEvent { raw: " ".repeat(quarter as usize).into(), ..message(sequence) };
 
     for sequence in 1..=3 {
         rig.subscriptions.write(SHARD, &large(sequence), rig.now);

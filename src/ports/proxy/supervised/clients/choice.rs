@@ -79,18 +79,19 @@ pub(in crate::proxy) enum Departure {
 /// that no event waits for its start. If it crashes, the claim returns at once. A free claim goes to the client with the
 /// most intents, and then to the oldest.
 pub(super) fn main_clients(all: &[ClientFacts], now: Instant) -> Vec<ClientId> {
-    let mut candidates: Vec<_> = all.iter().filter(|it| it.is_candidate(all, now)).collect();
-    candidates.sort_by_cached_key(|it| {
-        let is_main = it.role == Role::Main;
-        (Reverse((is_main || it.may_displace(all), it.intent_count(), is_main)), it.id)
+    let mut candidates: Vec<_> =
+        all.iter().filter(|client| client.is_candidate(all, now)).collect();
+    candidates.sort_by_cached_key(|client| {
+        let is_main = client.role == Role::Main;
+        (Reverse((is_main || client.may_displace(all), client.intent_count(), is_main)), client.id)
     });
     let mut chosen = Vec::<&ClientFacts>::new();
     for candidate in candidates {
-        if !chosen.iter().any(|it| it.overlaps(candidate)) {
+        if !chosen.iter().any(|other| other.overlaps(candidate)) {
             chosen.push(candidate);
         }
     }
-    chosen.into_iter().map(|it| it.id).collect()
+    chosen.into_iter().map(|client| client.id).collect()
 }
 
 impl ClientFacts {
@@ -126,24 +127,24 @@ impl ClientFacts {
     }
 
     fn is_candidate(&self, all: &[Self], now: Instant) -> bool {
-        let mut others = all.iter().filter(|it| it.is_open() && it.overlaps(self));
+        let mut others = all.iter().filter(|other| other.is_open() && other.overlaps(self));
         let Stage::Left(left_at, departure) = self.stage else {
-            return !others.any(|it| it.id > self.id && it.replaces(self));
+            return !others.any(|other| other.id > self.id && other.replaces(self));
         };
         let kept_for = match departure {
             Departure::Logout => KEPT_AFTER_LOGOUT,
             Departure::Break => KEPT_AFTER_BREAK,
         };
-        let follows = |it: &Self| {
+        let follows = |other: &Self| {
             // While the claim is kept for a client that has left, no event counts as handled, so a deploy would repeat
             // events that the displaced client has handled. A crashed client does not resume, so the claim returns at
             // once.
-            if self.has_crashed && self.displaced == Some(it.id) {
+            if self.has_crashed && self.displaced == Some(other.id) {
                 return true;
             }
-            let is_as_good = it.intent_count() >= self.intent_count();
-            if it.logged_in_at >= left_at {
-                is_as_good || it.may_continue(self)
+            let is_as_good = other.intent_count() >= self.intent_count();
+            if other.logged_in_at >= left_at {
+                is_as_good || other.may_continue(self)
             } else {
                 is_as_good && departure == Departure::Logout
             }
@@ -152,9 +153,10 @@ impl ClientFacts {
     }
 
     fn may_displace(&self, all: &[Self]) -> bool {
-        let mut mains = all.iter().filter(|it| it.role == Role::Main && it.overlaps(self));
+        let mut mains =
+            all.iter().filter(|client| client.role == Role::Main && client.overlaps(self));
         self.is_early
             && (self.stage != Stage::Starting
-                || !mains.any(|it| matches!(it.stage, Stage::Ready(_))))
+                || !mains.any(|main| matches!(main.stage, Stage::Ready(_))))
     }
 }

@@ -76,7 +76,7 @@ impl SupervisedConnections {
         answers: &PingAnswers,
         has_backlog: bool,
     ) -> Option<OwnClient> {
-        let all = Arc::clone(&self.starts().iter().find(|it| it.id == start)?.clients);
+        let all = Arc::clone(&self.starts().iter().find(|known| known.id == start)?.clients);
         let ((command_sender, commands), (update_sender, updates)) =
             (mpsc::channel(COMMANDS_MAX), mpsc::unbounded_channel());
         let link = ClientLink {
@@ -108,10 +108,12 @@ impl SupervisedConnections {
     pub(in crate::proxy) fn share(&self, from: &ClientRole, update: &SharedUpdate) {
         from.share(update);
         let UpdateContent::Event(event) = &update.content else { return };
-        if self.starts.lock().unpoisoned().iter().filter(|it| it.strong_count() > 0).count() < 2 {
+        if self.starts.lock().unpoisoned().iter().filter(|start| start.strong_count() > 0).count()
+            < 2
+        {
             return;
         }
-        for start in self.starts().iter().filter(|it| !Arc::ptr_eq(&it.clients, &from.all)) {
+        for start in self.starts().iter().filter(|start| !Arc::ptr_eq(&start.clients, &from.all)) {
             start.clients.table().recent.leave_out(update.shard, event.position);
         }
     }
@@ -119,10 +121,12 @@ impl SupervisedConnections {
     /// The intents of each extra client. The claims do not show them.
     pub fn extra_intents(&self) -> Vec<u64> {
         let of_start = |table: &ClientTable| -> Vec<_> {
-            let extra = table.all().filter(|it| it.facts.role == Role::Extra && it.facts.is_open());
-            extra.map(|it| it.facts.intents).collect()
+            let extra = table
+                .all()
+                .filter(|client| client.facts.role == Role::Extra && client.facts.is_open());
+            extra.map(|client| client.facts.intents).collect()
         };
-        self.starts().iter().flat_map(|it| of_start(&it.clients.fresh())).collect()
+        self.starts().iter().flat_map(|start| of_start(&start.clients.fresh())).collect()
     }
 }
 
@@ -131,50 +135,56 @@ impl BotStart {
     /// Whether another client carries on for the one that had this session.
     pub fn can_do_without(&self, session: &SessionId) -> bool {
         let table = self.clients.fresh();
-        let last = table.all().rfind(|it| it.session == *session);
-        last.is_some_and(|it| table.can_do_without(it.facts.id))
+        let last = table.all().rfind(|client| client.session == *session);
+        last.is_some_and(|client| table.can_do_without(client.facts.id))
     }
 
     /// Whether the client with this session has ended it.
     pub fn has_logged_out(&self, session: &SessionId) -> bool {
         let table = self.clients.fresh();
-        let last = table.all().rfind(|it| it.session == *session);
-        last.is_some_and(|it| matches!(it.facts.stage, Stage::Left(_, Departure::Logout)))
+        let last = table.all().rfind(|client| client.session == *session);
+        last.is_some_and(|client| matches!(client.facts.stage, Stage::Left(_, Departure::Logout)))
     }
 
     /// Whether the client with this session has taken the claim from another, and has crashed. It may be the bot itself,
     /// and the other only a logger.
     pub fn has_lost_better_client(&self, session: &SessionId) -> bool {
         let table = self.clients.fresh();
-        let last = table.all().rfind(|it| it.session == *session);
-        last.is_some_and(|it| it.facts.has_crashed && it.facts.displaced.is_some())
+        let last = table.all().rfind(|client| client.session == *session);
+        last.is_some_and(|client| client.facts.has_crashed && client.facts.displaced.is_some())
     }
 
     /// Whether any client is connected.
     pub fn has_client(&self) -> bool {
-        self.clients.fresh().all().any(|it| it.facts.is_open())
+        self.clients.fresh().all().any(|client| client.facts.is_open())
     }
 
     /// Whether an extra client is about to ask for a claim that no other one has.
     pub fn has_successor(&self) -> bool {
         let table = self.clients.fresh();
-        let mut extra = table.all().filter(|it| it.facts.role == Role::Extra && it.facts.is_open());
-        extra.any(|it| table.open_others(it.facts.id).all(|it| it.facts.role == Role::Extra))
+        let mut extra =
+            table.all().filter(|client| client.facts.role == Role::Extra && client.facts.is_open());
+        extra.any(|client| {
+            table.open_others(client.facts.id).all(|other| other.facts.role == Role::Extra)
+        })
     }
 
     /// Whether an extra client that may be the bot itself is still starting, or has been ready for less than `trial`.
     pub fn has_untried_client(&self, trial: Duration, now: Instant) -> bool {
         let table = self.clients.fresh();
-        let is_untried = |it: &Client| match it.facts.stage {
+        let is_untried = |client: &Client| match client.facts.stage {
             Stage::Starting => true,
             Stage::Ready(at) => now < at + trial,
             Stage::Left(..) => false,
         };
         let may_be_the_bot = |own: &Client| {
             let mut mains = table.rival_mains(own.facts.id);
-            own.facts.is_early && mains.any(|it| it.facts.intent_count() < own.facts.intent_count())
+            own.facts.is_early
+                && mains.any(|main| main.facts.intent_count() < own.facts.intent_count())
         };
-        table.all().any(|it| it.facts.role == Role::Extra && is_untried(it) && may_be_the_bot(it))
+        table.all().any(|client| {
+            client.facts.role == Role::Extra && is_untried(client) && may_be_the_bot(client)
+        })
     }
 }
 
@@ -191,10 +201,10 @@ impl OwnClient {
     pub(in crate::proxy) fn step_up_at_login(&self, claims: &Claims) {
         let is_returned = {
             let table = self.role.all.table();
-            let mut granted = claims.granted().map(|it| &it.process);
+            let mut granted = claims.granted().map(|claim| &claim.process);
             granted.any(|process| {
                 process.bot_shard.excludes(self.role.process.bot_shard)
-                    && table.all().all(|it| it.session != process.session)
+                    && table.all().all(|client| client.session != process.session)
             })
         };
         let begins_anew = is_returned && !self.role.has_rival();
@@ -247,7 +257,7 @@ impl ClientRole {
     /// Whether no overlapping client, open or remembered, has more intents than this one.
     pub(in crate::proxy) fn has_most_intents(&self) -> bool {
         let own = self.process.intents.count_ones();
-        self.all.table().others(self.id).all(|it| it.facts.intent_count() <= own)
+        self.all.table().others(self.id).all(|other| other.facts.intent_count() <= own)
     }
 
     /// Makes an overtaken client an extra one. Returns whether it is one.
@@ -263,12 +273,12 @@ impl ClientRole {
 
     fn gives_way_to(&self, counts: impl Fn(&Client) -> bool) -> bool {
         let mut table = self.all.table();
-        if let Some(Role::Yielding(to)) = table.client(self.id).map(|it| it.facts.role)
+        if let Some(Role::Yielding(to)) = table.client(self.id).map(|client| client.facts.role)
             && table.client(to).is_some_and(counts)
         {
-            table.change(self.id, |it| it.facts.role = Role::Extra);
+            table.change(self.id, |client| client.facts.role = Role::Extra);
         }
-        table.client(self.id).is_some_and(|it| it.facts.role == Role::Extra)
+        table.client(self.id).is_some_and(|client| client.facts.role == Role::Extra)
     }
 
     pub(in crate::proxy) fn note_resume(&self) {
@@ -280,21 +290,21 @@ impl ClientRole {
     }
 
     pub(in crate::proxy) fn note_guilds(&self) {
-        self.all.table().change(self.id, |it| it.has_guilds = true);
+        self.all.table().change(self.id, |client| client.has_guilds = true);
     }
 
     /// Whether the owners have listed the guilds for a client, and so have them.
     pub(in crate::proxy) fn are_guilds_listed(&self) -> bool {
-        self.all.table().others(self.id).any(|it| it.has_guilds)
+        self.all.table().others(self.id).any(|other| other.has_guilds)
     }
 
     /// Whether a session can send commands for this client.
     pub(in crate::proxy) fn has_session(&self) -> bool {
-        self.all.fresh().rival_mains(self.id).any(|it| it.has_guilds)
+        self.all.fresh().rival_mains(self.id).any(|rival| rival.has_guilds)
     }
 
     fn role(&self) -> Option<Role> {
-        self.all.table().client(self.id).map(|it| it.facts.role)
+        self.all.table().client(self.id).map(|client| client.facts.role)
     }
 }
 
@@ -306,27 +316,28 @@ impl ClientRole {
 
     /// Records that the client's connection has ended without a close frame.
     pub(in crate::proxy) fn note_crash(&self) {
-        self.all.table().change(self.id, |it| it.facts.has_crashed = true);
+        self.all.table().change(self.id, |client| client.facts.has_crashed = true);
     }
 
     /// Whether an extra client waits for this one's events.
     pub(in crate::proxy) fn has_extra(&self) -> bool {
-        self.all.fresh().open_others(self.id).any(|it| it.facts.role == Role::Extra)
+        self.all.fresh().open_others(self.id).any(|other| other.facts.role == Role::Extra)
     }
 
     /// Whether the claim must wait for another client of the start, which has not asked for it yet.
     pub(in crate::proxy) fn awaits_successor(&self, claims: &Claims) -> bool {
         let table = self.all.fresh();
-        table.can_do_without(self.id) && !table.open_others(self.id).any(|it| has_asked(it, claims))
+        table.can_do_without(self.id)
+            && !table.open_others(self.id).any(|other| has_asked(other, claims))
     }
 
     /// Whether the successor has got all events that this client has passed on.
     pub(in crate::proxy) fn is_covered(&self) -> bool {
-        self.all.table().client(self.id).is_some_and(|it| it.is_covered)
+        self.all.table().client(self.id).is_some_and(|client| client.is_covered)
     }
 
     pub(in crate::proxy) fn hand_over(&self, handover: Handover) {
-        self.all.table().change(self.id, |it| it.handover = Some(handover));
+        self.all.table().change(self.id, |client| client.handover = Some(handover));
     }
 
     pub(in crate::proxy) fn take_handover(&self) -> Option<Handover> {
@@ -347,20 +358,20 @@ impl ClientRole {
 
     /// Returns whether a session has taken the command.
     pub(in crate::proxy) fn pass_on(&self, command: &SharedCommand) -> bool {
-        let is_meant = |it: &&Client| match command {
+        let is_meant = |client: &&Client| match command {
             SharedCommand::Presence(_) => true,
-            SharedCommand::Voice(guild, _) => it.facts.bot_shard.has(*guild),
+            SharedCommand::Voice(guild, _) => client.facts.bot_shard.has(*guild),
         };
         let table = self.all.table();
         let meant = table.rival_mains(self.id).filter(is_meant);
-        meant.filter(|it| it.link.commands.try_send(command.clone()).is_ok()).count() > 0
+        meant.filter(|client| client.link.commands.try_send(command.clone()).is_ok()).count() > 0
     }
 
     /// Records the command with which this extra client has joined a call. `None` if it has left it.
     pub(in crate::proxy) fn note_call(&self, guild: GuildId, join: Option<String>) {
-        self.all.table().change(self.id, |it| {
-            it.calls.remove(&guild);
-            it.calls.extend(join.map(|frame| (guild, frame)));
+        self.all.table().change(self.id, |client| {
+            client.calls.remove(&guild);
+            client.calls.extend(join.map(|frame| (guild, frame)));
         });
     }
 
@@ -368,7 +379,8 @@ impl ClientRole {
     /// calls must not end with the session that has sent their commands.
     pub(in crate::proxy) fn lasting_calls(&self) -> BTreeMap<GuildId, String> {
         let table = self.all.fresh();
-        let calls = table.all().filter(|it| it.facts.is_open()).flat_map(|it| &it.calls);
+        let calls =
+            table.all().filter(|client| client.facts.is_open()).flat_map(|client| &client.calls);
         let own = calls.filter(|(guild, _)| self.process.bot_shard.has(**guild));
         own.map(|(guild, frame)| (*guild, frame.clone())).collect()
     }
@@ -377,7 +389,7 @@ impl ClientRole {
     /// now on, so the table forgets those.
     pub(in crate::proxy) fn take_calls(&self) -> BTreeMap<GuildId, String> {
         let calls = self.lasting_calls();
-        self.all.table().change(self.id, |it| it.calls.clear());
+        self.all.table().change(self.id, |client| client.calls.clear());
         calls
     }
 }
@@ -396,7 +408,8 @@ impl StartClients {
 }
 
 fn has_asked(client: &Client, claims: &Claims) -> bool {
-    let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Guilds);
-    let mut all = waiting.map(|it| &it.process).chain(claims.granted().map(|it| &it.process));
-    all.any(|it| it.session == client.session)
+    let waiting = claims.waiting().iter().filter(|claim| claim.request != ClaimRequest::Guilds);
+    let mut all =
+        waiting.map(|claim| &claim.process).chain(claims.granted().map(|claim| &claim.process));
+    all.any(|process| process.session == client.session)
 }

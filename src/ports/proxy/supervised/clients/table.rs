@@ -98,8 +98,8 @@ impl ClientTable {
             has_crashed: false,
         };
         let login = self.missed_by(&facts);
-        let returns_early = self.continued_by(&facts).any(|it| {
-            it.facts.is_early && matches!(it.facts.stage, Stage::Left(_, Departure::Break))
+        let returns_early = self.continued_by(&facts).any(|client| {
+            client.facts.is_early && matches!(client.facts.stage, Stage::Left(_, Departure::Break))
         });
         facts.is_early |= returns_early;
         let client = Client {
@@ -125,55 +125,60 @@ impl ClientTable {
             _ => self.recent.position(),
         };
         let from = self.continued_by(new).map(after).max();
-        let since =
-            |position| self.recent.since(position).filter(|it| it.source.excludes(new.bot_shard));
+        let since = |position| {
+            self.recent.since(position).filter(|update| update.source.excludes(new.bot_shard))
+        };
         let passed = since(0).count() - since(from.unwrap_or_default()).count();
-        let had_intents = self.continued_by(new).fold(0, |all, it| all | it.facts.intents);
-        let unheard = since(0).take(passed).filter(|it| it.is_only_for(new.intents, had_intents));
+        let had_intents = self.continued_by(new).fold(0, |all, client| all | client.facts.intents);
+        let unheard =
+            since(0).take(passed).filter(|update| update.is_only_for(new.intents, had_intents));
         let missed: Vec<_> = unheard.chain(since(from.unwrap_or_default())).cloned().collect();
 
-        let is_unclear = |it: &Client| match it.facts.stage {
+        let is_unclear = |client: &Client| match client.facts.stage {
             Stage::Left(_, Departure::Logout) => true,
-            Stage::Left(_, Departure::Break) => it.facts.intents != new.intents,
-            _ => !new.replaces(&it.facts),
+            Stage::Left(_, Departure::Break) => client.facts.intents != new.intents,
+            _ => !new.replaces(&client.facts),
         };
-        let mut others = self.clients.values().filter(|it| it.facts.overlaps(new));
+        let mut others = self.clients.values().filter(|other| other.facts.overlaps(new));
         let doubt = if from.is_some() {
             let is_withheld = new.is_early && since(0).count() > missed.len();
             (is_withheld && self.continued_by(new).all(is_unclear)).then_some(LoginDoubt::Alike)
         } else {
-            let may_be_the_bot = others.all(|it| it.facts.intent_count() <= new.intent_count());
+            let may_be_the_bot =
+                others.all(|other| other.facts.intent_count() <= new.intent_count());
             (may_be_the_bot && self.recent.has_dropped_since(0)).then_some(LoginDoubt::Late)
         };
         Login { id: new.id, missed, doubt }
     }
 
     fn continued_by<'a>(&'a self, new: &'a ClientFacts) -> impl Iterator<Item = &'a Client> {
-        self.clients.values().filter(|it| new.may_continue(&it.facts))
+        self.clients.values().filter(|client| new.may_continue(&client.facts))
     }
 
     /// A client has resumed its session, so it has a claim or waits for one. Another may have stepped up meanwhile.
     pub(super) fn resume(&mut self, id: ClientId, now: Instant) {
-        let Some(session) = self.client(id).map(|it| it.session.clone()) else { return };
-        let earlier = self.others(id).filter(|it| it.session == session).map(|it| it.facts.id);
+        let Some(session) = self.client(id).map(|client| client.session.clone()) else { return };
+        let earlier =
+            self.others(id).filter(|other| other.session == session).map(|other| other.facts.id);
         for earlier in earlier.collect::<Vec<_>>() {
             self.leave(earlier, Departure::Break, now);
-            self.change(earlier, |it| it.facts.role = Role::Extra);
+            self.change(earlier, |client| client.facts.role = Role::Extra);
         }
-        let role = self.rival_mains(id).next().map_or(Role::Main, |it| Role::Yielding(it.facts.id));
-        self.change(id, |it| it.facts.role = role);
+        let role =
+            self.rival_mains(id).next().map_or(Role::Main, |rival| Role::Yielding(rival.facts.id));
+        self.change(id, |client| client.facts.role = role);
     }
 
     /// Whether this client should have the claim.
     pub(super) fn is_chosen(&mut self, id: ClientId, now: Instant) -> bool {
         self.refresh(now);
-        let Some(own) = self.client(id).map(|it| it.facts) else { return false };
-        let all = || self.clients.values().map(|it| it.facts);
+        let Some(own) = self.client(id).map(|client| client.facts) else { return false };
+        let all = || self.clients.values().map(|client| client.facts);
         // If all clients have the same number of bot shards, only those of the same bot shard overlap. So the choice needs
         // the other clients only if the numbers differ.
-        let are_linked = all().any(|it| it.bot_shard.total != own.bot_shard.total);
+        let are_linked = all().any(|client| client.bot_shard.total != own.bot_shard.total);
         let among: Vec<_> =
-            all().filter(|it| are_linked || it.bot_shard == own.bot_shard).collect();
+            all().filter(|client| are_linked || client.bot_shard == own.bot_shard).collect();
         main_clients(&among, now).contains(&id) || is_planted(PlantedFault::DisplacingClient)
     }
 
@@ -184,8 +189,8 @@ impl ClientTable {
         }
         let own = self.clients[&id].facts;
         let mut displaced = None;
-        let others = self.clients.values_mut().filter(|it| it.facts.overlaps(&own));
-        for other in others.filter(|it| it.facts.role != Role::Extra) {
+        let others = self.clients.values_mut().filter(|other| other.facts.overlaps(&own));
+        for other in others.filter(|other| other.facts.role != Role::Extra) {
             if !other.facts.is_open() {
                 other.facts.role = Role::Extra;
                 other.is_covered = is_caught_up;
@@ -206,15 +211,16 @@ impl ClientTable {
     /// The claim has gone to another start, so it is no longer kept for overlapping clients that have left. Makes those
     /// clients extra ones, so that this client need not wait for their return.
     pub(super) fn forget_kept_claims(&mut self, id: ClientId) {
-        let left = self.others(id).filter(|it| !it.facts.is_open()).map(|it| it.facts.id);
+        let left =
+            self.others(id).filter(|other| !other.facts.is_open()).map(|other| other.facts.id);
         for id in left.collect::<Vec<_>>() {
-            self.change(id, |it| it.facts.role = Role::Extra);
+            self.change(id, |client| client.facts.role = Role::Extra);
         }
     }
 
     /// The client gets events from now on.
     pub(super) fn note_ready(&mut self, id: ClientId, now: Instant) {
-        let Some(own) = self.clients.get_mut(&id).map(|it| &mut it.facts) else { return };
+        let Some(own) = self.clients.get_mut(&id).map(|client| &mut client.facts) else { return };
         if own.stage != Stage::Starting {
             return;
         }
@@ -240,7 +246,9 @@ impl ClientTable {
                 }
             }
         }
-        for other in self.clients.values_mut().filter(|it| it.facts.role == Role::Yielding(id)) {
+        for other in
+            self.clients.values_mut().filter(|other| other.facts.role == Role::Yielding(id))
+        {
             other.facts.role = Role::Main;
         }
     }
@@ -249,8 +257,8 @@ impl ClientTable {
     /// replaces, so the new child does not get the old child's updates for the same bot shard.
     pub(super) fn share(&mut self, id: ClientId, update: &SharedUpdate, now: Instant) {
         self.recent.add(update, now);
-        let Some(own) = self.client(id).map(|it| &it.facts) else { return };
-        for other in self.open_others(id).filter(|it| it.facts.role != Role::Main) {
+        let Some(own) = self.client(id).map(|client| &client.facts) else { return };
+        for other in self.open_others(id).filter(|other| other.facts.role != Role::Main) {
             if !other.facts.replaces(own) || other.facts.bot_shard != own.bot_shard {
                 let _ = other.link.updates.send(update.clone());
             }
@@ -260,28 +268,32 @@ impl ClientTable {
     /// Takes how far the last session of this client's bot shard has come.
     pub(super) fn take_handover(&mut self, id: ClientId) -> Option<Handover> {
         let own = self.client(id)?.facts.bot_shard;
-        let overlapping = self.clients.values_mut().filter(|it| it.facts.bot_shard.excludes(own));
-        let all = overlapping.filter_map(|it| Some((it.facts.bot_shard, it.handover.take()?)));
+        let overlapping =
+            self.clients.values_mut().filter(|client| client.facts.bot_shard.excludes(own));
+        let all = overlapping
+            .filter_map(|client| Some((client.facts.bot_shard, client.handover.take()?)));
         all.last().filter(|(bot_shard, _)| *bot_shard == own).map(|(_, handover)| handover)
     }
 
     /// Whether the bot is still there without this client. That needs another open client that overlaps, and does not
     /// replace this one. The other client must have at least as many intents, unless this one has logged out.
     pub(super) fn can_do_without(&self, id: ClientId) -> bool {
-        let Some(own) = self.client(id).map(|it| &it.facts) else { return false };
+        let Some(own) = self.client(id).map(|client| &client.facts) else { return false };
         let has_logged_out = matches!(own.stage, Stage::Left(_, Departure::Logout));
-        let mut others = self.open_others(id).map(|it| &it.facts).filter(|it| !it.replaces(own));
-        others.any(|it| has_logged_out || it.intent_count() >= own.intent_count())
+        let mut others =
+            self.open_others(id).map(|other| &other.facts).filter(|other| !other.replaces(own));
+        others.any(|other| has_logged_out || other.intent_count() >= own.intent_count())
     }
 
     /// Notices closed connections, and forgets what is too old.
     pub(super) fn refresh(&mut self, now: Instant) {
-        let is_closed = |it: &&Client| it.facts.is_open() && !it.link.answers.state().is_open();
+        let is_closed =
+            |client: &&Client| client.facts.is_open() && !client.link.answers.state().is_open();
         let closed: Vec<_> =
-            self.clients.values().filter(is_closed).map(|it| it.facts.id).collect();
+            self.clients.values().filter(is_closed).map(|client| client.facts.id).collect();
         closed.into_iter().for_each(|id| self.leave(id, Departure::Break, now));
         self.clients.retain(
-            |_, it| !matches!(it.facts.stage, Stage::Left(at, _) if now >= at + REMEMBERED_FOR),
+            |_, client| !matches!(client.facts.stage, Stage::Left(at, _) if now >= at + REMEMBERED_FOR),
         );
         self.recent.expire(now);
     }
@@ -301,19 +313,19 @@ impl ClientTable {
 
     /// The clients that overlap with this one.
     pub(super) fn others(&self, id: ClientId) -> impl Iterator<Item = &Client> {
-        let own = self.client(id).map(|it| it.facts);
-        self.all().filter(move |it| own.is_some_and(|own| it.facts.overlaps(&own)))
+        let own = self.client(id).map(|client| client.facts);
+        self.all().filter(move |other| own.is_some_and(|own| other.facts.overlaps(&own)))
     }
 
     pub(super) fn open_others(&self, id: ClientId) -> impl Iterator<Item = &Client> {
-        self.others(id).filter(|it| it.facts.is_open())
+        self.others(id).filter(|other| other.facts.is_open())
     }
 
     /// The open main clients that would have to yield to this one.
     pub(super) fn rival_mains(&self, id: ClientId) -> impl Iterator<Item = &Client> {
-        let own = self.client(id).map(|it| it.facts);
-        self.open_others(id).filter(move |it| {
-            it.facts.role == Role::Main && own.is_some_and(|own| !own.replaces(&it.facts))
+        let own = self.client(id).map(|client| client.facts);
+        self.open_others(id).filter(move |other| {
+            other.facts.role == Role::Main && own.is_some_and(|own| !own.replaces(&other.facts))
         })
     }
 }

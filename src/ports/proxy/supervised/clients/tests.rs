@@ -82,9 +82,9 @@ impl Rig {
     }
 
     fn mains(&self) -> Vec<usize> {
-        let is_main = |it: &OwnClient| !it.role.is_overtaken();
+        let is_main = |client: &OwnClient| !client.role.is_overtaken();
         (0..self.clients.len())
-            .filter(|it| self.clients[*it].own.as_ref().is_some_and(is_main))
+            .filter(|index| self.clients[*index].own.as_ref().is_some_and(is_main))
             .collect()
     }
 
@@ -95,7 +95,7 @@ impl Rig {
 
 impl RigClient {
     fn follow(&mut self) {
-        let Some(own) = self.own.as_mut().filter(|it| it.role.gives_way()) else { return };
+        let Some(own) = self.own.as_mut().filter(|client| client.role.gives_way()) else { return };
         own.role.note_ready();
         for update in own.missed.drain(..).chain(from_fn(|| own.updates.try_recv().ok())) {
             let UpdateContent::Event(event) = update.content else { continue };
@@ -121,9 +121,10 @@ fn message(number: u64) -> SharedUpdate {
 #[tokio::test(start_paused = true)]
 async fn the_bot_gets_each_event_once_beside_any_second_client_unless_the_two_look_alike() {
     let ends = [None, Some(Departure::Logout), Some(Departure::Break)];
-    let others = [OWN, THREAD, FORK, PROGRAM].map(|at| [FEWER, BOTS, MORE].map(|it| (at, it)));
+    let others =
+        [OWN, THREAD, FORK, PROGRAM].map(|at| [FEWER, BOTS, MORE].map(|intents| (at, intents)));
     for (origin, intents) in others.concat() {
-        for (is_first, end) in [true, false].map(|first| ends.map(|it| (first, it))).concat() {
+        for (is_first, end) in [true, false].map(|first| ends.map(|end| (first, end))).concat() {
             let mut rig = Rig::new();
             let mut logins = [(OWN, BOTS), (origin, intents)];
             logins.rotate_left(is_first.into());
@@ -133,7 +134,7 @@ async fn the_bot_gets_each_event_once_beside_any_second_client_unless_the_two_lo
             }
             let (bot, other) = if is_first { (1, 0) } else { (0, 1) };
 
-            end.inspect(|it| rig.leave(other, *it));
+            end.inspect(|departure| rig.leave(other, *departure));
             rig.pass(7).await;
 
             let case = format!("{origin:?} {intents:b} {is_first} {end:?}");
@@ -232,7 +233,7 @@ async fn a_late_job_gets_only_new_events_and_never_the_claim() {
 async fn a_main_client_that_is_still_starting_yields_at_once() {
     let mut rig = Rig::new();
 
-    let [_, bot] = [FEWER, BOTS].map(|it| rig.log_in(OWN, it));
+    let [_, bot] = [FEWER, BOTS].map(|intents| rig.log_in(OWN, intents));
 
     assert_eq!(rig.mains(), [bot]);
 }
@@ -240,7 +241,7 @@ async fn a_main_client_that_is_still_starting_yields_at_once() {
 #[tokio::test(start_paused = true)]
 async fn a_main_client_goes_on_if_the_one_that_has_overtaken_it_leaves() {
     let mut rig = Rig::new();
-    let [bot, job] = [BOTS, MORE].map(|it| rig.log_in(OWN, it));
+    let [bot, job] = [BOTS, MORE].map(|intents| rig.log_in(OWN, intents));
 
     rig.leave(job, Departure::Break);
 
@@ -272,7 +273,7 @@ async fn the_shards_of_a_bot_take_over_together_from_a_dashboard_with_one() {
     rig.log_in(PROGRAM, FEWER);
     rig.pass(1).await;
 
-    let shards = [0, 1].map(|it| rig.log_in_as(OWN, BotShard::new(it, 2).unwrap(), BOTS));
+    let shards = [0, 1].map(|index| rig.log_in_as(OWN, BotShard::new(index, 2).unwrap(), BOTS));
     rig.pass(1).await;
 
     assert_eq!(rig.mains(), shards);
@@ -281,15 +282,18 @@ async fn the_shards_of_a_bot_take_over_together_from_a_dashboard_with_one() {
 #[tokio::test(start_paused = true)]
 async fn a_managers_new_child_takes_over_and_the_old_childs_extra_client_gets_none_of_its_events() {
     let mut rig = Rig::new();
-    let [old, new] = [OWN, FORK].map(|it| ClientOrigin { is_managed: true, ..it });
-    let [old_bot, old_extra] = [BOTS, FEWER].map(|it| rig.log_in(old, it));
+    let [old, new] = [OWN, FORK].map(|origin| ClientOrigin { is_managed: true, ..origin });
+    let [old_bot, old_extra] = [BOTS, FEWER].map(|intents| rig.log_in(old, intents));
     rig.pass(1).await;
 
-    let [new_bot, new_extra] = [BOTS, FEWER].map(|it| rig.log_in(new, it));
+    let [new_bot, new_extra] = [BOTS, FEWER].map(|intents| rig.log_in(new, intents));
     rig.pass(1).await;
 
     assert_eq!(rig.mains(), [old_bot, new_bot], "the old one waits as a fallback");
-    assert_eq!([old_extra, new_bot, new_extra].map(|it| &rig.clients[it].got[..]), [[1], [2], [2]]);
+    assert_eq!(
+        [old_extra, new_bot, new_extra].map(|index| &rig.clients[index].got[..]),
+        [[1], [2], [2]]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -300,7 +304,7 @@ async fn only_a_crash_of_the_client_with_the_most_intents_leaves_a_start_without
         (Departure::Break, FEWER, false),
     ] {
         let mut rig = Rig::new();
-        let [main, _] = [BOTS, intents].map(|it| rig.log_in(OWN, it));
+        let [main, _] = [BOTS, intents].map(|intents| rig.log_in(OWN, intents));
 
         rig.leave(main, departure);
 

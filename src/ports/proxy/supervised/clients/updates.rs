@@ -118,9 +118,9 @@ impl RecentEvents {
     pub(super) fn since(&self, position: u64) -> impl Iterator<Item = &SharedUpdate> {
         let later = usize::try_from(self.count - position).unwrap_or(usize::MAX);
         let kept = self.kept.iter().skip(self.kept.len().saturating_sub(later));
-        kept.map(|(_, update)| update).filter(|it| match &it.content {
+        kept.map(|(_, update)| update).filter(|update| match &update.content {
             UpdateContent::Event(event) => {
-                !self.handled_elsewhere.contains(&(it.shard, event.position))
+                !self.handled_elsewhere.contains(&(update.shard, event.position))
             }
             UpdateContent::Held(_) | UpdateContent::Guilds { .. } => true,
         })

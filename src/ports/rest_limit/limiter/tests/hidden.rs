@@ -128,7 +128,7 @@ impl Scene {
             steps.keys().next().map(|(at, _)| *at).into_iter().chain(limiter.next_wake()).min()
         {
             let (mut granted, mut ended) = (Vec::new(), Vec::new());
-            if let Some(due) = steps.first_entry().filter(|it| it.key().0 == now) {
+            if let Some(due) = steps.first_entry().filter(|step| step.key().0 == now) {
                 let ((_, nth), step) = due.remove_entry();
                 let request = self.request(nth, all[nth].done);
                 let (ticket, key) = (ticket(nth as u64), key(&request));
@@ -189,11 +189,12 @@ impl Scene {
     fn pause(&self, nth: usize, outcome: Outcome) -> Duration {
         let (client, bucket) = (&self.clients[nth], &self.discord.hidden[1]);
         let has_new_buckets = [BUCKETS[0][1], BUCKETS[2][1]].contains(&client.request);
-        let empty =
-            outcome.bucket.filter(|it| it.remaining == 0 && client.is_polite && !has_new_buckets);
+        let empty = outcome
+            .bucket
+            .filter(|bucket| bucket.remaining == 0 && client.is_polite && !has_new_buckets);
         let steps = if self.discord.is_refilling { bucket.size - 1 } else { 0 };
         let early_ms = bucket.window_ms * steps / bucket.size;
-        millis(empty.map_or(client.pause_ms, |it| it.reset_ms.saturating_sub(early_ms)))
+        millis(empty.map_or(client.pause_ms, |bucket| bucket.reset_ms.saturating_sub(early_ms)))
     }
 }
 
@@ -204,7 +205,8 @@ fn polite_clients_fare_as_alone(seeds: Range<u64>) {
 
         let [alone, limited] = [false, true].map(|is_limited| scene.run(is_limited));
 
-        for (nth, client) in scene.clients.iter().enumerate().filter(|(_, it)| it.is_polite) {
+        for (nth, client) in scene.clients.iter().enumerate().filter(|(_, client)| client.is_polite)
+        {
             let (alone, limited) = (alone[nth], limited[nth]);
             assert_eq!(alone.errors, 0, "{client:?} is not polite in {scene:?}");
             if limited.errors > 0 || limited.took > alone.took + millis(2_000).max(alone.took / 10)

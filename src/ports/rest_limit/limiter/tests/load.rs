@@ -64,7 +64,7 @@ impl Load {
             steps.keys().next().map(|(at, _)| *at).into_iter().chain(limiter.next_wake()).min()
         {
             let delay = |random: &mut StdRng| now + millis(random.random_range(0..=DELAY_MS_MAX));
-            match steps.first_entry().filter(|it| it.key().0 == now).map(|it| it.remove()) {
+            match steps.first_entry().filter(|step| step.key().0 == now).map(|step| step.remove()) {
                 Some(Step::Ask) => {
                     let (request, asked) = ((self.request)(&mut random), now - start);
                     limiter.ask(ticket(fates.len() as u64), key(&request), WAIT_MAX, now);
@@ -205,7 +205,8 @@ fn a_flooded_channel_draws_no_429_and_delays_no_other() {
         let fates = load.run(seed);
 
         assert_eq!(count(&fates, 0..99, is_429), 0, "seed {seed}");
-        let (flood, others): (Vec<_>, _) = fates.into_iter().partition(|it| it.request == MESSAGE);
+        let (flood, others): (Vec<_>, _) =
+            fates.into_iter().partition(|fate| fate.request == MESSAGE);
         assert!(others.iter().all(|fate| fate.granted == Some(fate.asked)), "seed {seed}");
         assert!(flood.iter().filter_map(|fate| fate.granted).is_sorted(), "seed {seed}");
         let room = 5 * 40_000 / (load.discord.bucket_ms as usize + 3 * DELAY_MS_MAX as usize);

@@ -185,7 +185,7 @@ fn requests_are_refused_after_five_seconds_with_different_times() {
     assert!(bench.refused.is_empty());
     bench.pass(1);
 
-    let times: BTreeSet<_> = bench.refused.values().map(|it| it.retry_ms).collect();
+    let times: BTreeSet<_> = bench.refused.values().map(|refusal| refusal.retry_ms).collect();
     assert_eq!(bench.refused.len(), 18);
     assert!(times.len() > 12, "{times:?}");
 }

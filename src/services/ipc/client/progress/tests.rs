@@ -48,7 +48,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         3 => (0..4_usize).prop_map(Event::Arrive),
         2 => Just(Event::Break),
         1 => Just(Event::Unsent),
-        1 => prop::bool::weighted(0.1).prop_map(|it| if it { Event::NoQuorum } else { Event::Look }),
+        1 => prop::bool::weighted(0.1).prop_map(|lacks_quorum| if lacks_quorum { Event::NoQuorum } else { Event::Look }),
     ];
     prop::collection::vec(event, 0..60)
 }

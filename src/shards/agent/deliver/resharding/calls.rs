@@ -69,8 +69,9 @@ impl OldCalls {
                 _ => return,
             }
         };
-        let is_own = |it: &&VoiceState| session.is_some() && it.session_id.as_deref() == session;
-        let call = states.iter().filter(is_own).find(|it| it.channel_id.is_some());
+        let is_own =
+            |state: &&VoiceState| session.is_some() && state.session_id.as_deref() == session;
+        let call = states.iter().filter(is_own).find(|state| state.channel_id.is_some());
         if let Some(call) = call {
             self.changes.user = call.user_id.parse().unwrap_or_default();
             self.guilds.insert(guild);

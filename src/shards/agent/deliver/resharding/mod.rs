@@ -88,7 +88,7 @@ impl ShardRole {
             }
             Some(side) if shard.is_side() => ShardKind::Old(OldCalls::new(side)),
             _ => {
-                let session = state.shard(shard).map(|it| it.checkpoint().session);
+                let session = state.shard(shard).map(|shard| shard.checkpoint().session);
                 ShardKind::Live(session.zip(state.skipped_by(shard).cloned()))
             }
         };
