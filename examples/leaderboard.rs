@@ -30,7 +30,8 @@ const SHOWN: usize = 5;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let scores = Scores::default();
-    let (counting, asked) = (scores.clone(), scores.clone());
+    let counting = scores.clone();
+    let asked = scores.clone();
     Apolo::from_env()?
         .on_event(move |context, event| {
             counting.count(&context, &event);

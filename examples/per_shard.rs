@@ -40,7 +40,9 @@ impl Cache {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cache = Cache::default();
-    let (filled, emptied, counted) = (cache.clone(), cache.clone(), cache);
+    let filled = cache.clone();
+    let emptied = cache.clone();
+    let counted = cache;
     Apolo::from_env()?
         // Both run for every shard, on the node that it runs on, whoever asks.
         .register_handler("get-guild-count", move |call: Call, (): ()| {
@@ -80,7 +82,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn guild_created(cache: Cache, context: Context, event: Event) -> HandlerResult {
     let Some(DispatchEvent::GuildCreate(created)) = event.typed() else { return Ok(()) };
     let GuildCreate::Available(guild) = &**created else { return Ok(()) };
-    let (id, members) = (GuildId(guild.id.get()), guild.member_count.unwrap_or(0));
+    let id = GuildId(guild.id.get());
+    let members = guild.member_count.unwrap_or(0);
     let is_new = cache.guilds().entry(context.shard()).or_default().insert(id);
     // READY brings all guilds that were there before.
     if is_new && guild.joined_at.is_some_and(|at| is_fresh(at.as_secs())) {

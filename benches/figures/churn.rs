@@ -25,7 +25,8 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
         let cluster = start(NODES, EVENTS_PER_SECOND).await?;
         let home = cluster.gather().await?;
         let leader = cluster.leader().await.ok_or("no node leads")?;
-        let (mut bot, mut samples) = (connect(&cluster, leader).await?, Vec::new());
+        let mut bot = connect(&cluster, leader).await?;
+        let mut samples = Vec::new();
         for cycle in 1..=CYCLES {
             let restart = async {
                 bot.close().await?;

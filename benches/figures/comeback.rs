@@ -108,10 +108,12 @@ struct Hosted {
 }
 
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
-    let (runtime, rounds) = (Runtime::new()?, rounds.min(ROUNDS_MAX));
+    let runtime = Runtime::new()?;
+    let rounds = rounds.min(ROUNDS_MAX);
     for row in ROWS {
         eprintln!("{}: {} guilds, {rounds} rounds", row.name, row.guilds);
-        let (mut through_apolo, mut alone) = (Vec::new(), Vec::new());
+        let mut through_apolo = Vec::new();
+        let mut alone = Vec::new();
         for _ in 0..rounds {
             let mut hosted = runtime.block_on(row.host(true))?;
             through_apolo.push(runtime.block_on(row.come_back(&mut hosted))?);
@@ -135,7 +137,8 @@ pub(crate) fn with_aged_guilds(report: &mut Report, rounds: u32) -> Result<(), F
     let row = Row { name: "discord.js crashes", library: Library::DiscordJs, ..CRASH };
     eprintln!("{}: {} guilds, {rounds} rounds", row.name, row.guilds);
     Runtime::new()?.block_on(async {
-        let (mut aged, mut new) = (row.host(true).await?, row.host(false).await?);
+        let mut aged = row.host(true).await?;
+        let mut new = row.host(false).await?;
         let mut pairs = Vec::new();
         for _ in 0..rounds {
             let starts = [row.come_back(&mut new).await?, row.come_back(&mut aged).await?];
@@ -193,7 +196,8 @@ impl Row {
 
     /// Starts the bot at the simulator. After a crash, it needs at least this long.
     async fn start_alone(self) -> Result<Start, Failure> {
-        let (notes, log) = (NamedTempFile::new()?, NamedTempFile::new()?);
+        let notes = NamedTempFile::new()?;
+        let log = NamedTempFile::new()?;
         let simulator = self.simulator().await?;
         let command = self.command(notes.path())?;
         let _bot = mortal::command(&command[0], log.path())?
@@ -236,7 +240,8 @@ impl Row {
 
     /// Writes messages until the bot has noted one on each shard. A note names a node, a process and a shard.
     async fn served(self, simulator: &Simulator, notes: &Path) -> Result<Start, Failure> {
-        let (began, total) = (Instant::now(), ShardTotal::new(self.shards)?);
+        let began = Instant::now();
+        let total = ShardTotal::new(self.shards)?;
         loop {
             let text = fs::read_to_string(notes)?;
             let noted: Vec<Vec<&str>> =
@@ -248,7 +253,8 @@ impl Row {
                 let processes: BTreeSet<&str> = noted.iter().map(|note| note[1]).collect();
                 let used =
                     processes.into_iter().map(processor_time).sum::<Result<Duration, Failure>>()?;
-                let (node, process) = (noted[0][0].to_owned(), noted[0][1].parse()?);
+                let node = noted[0][0].to_owned();
+                let process = noted[0][1].parse()?;
                 return Ok(Start { took, used, node, process });
             }
             if began.elapsed() >= PATIENCE {

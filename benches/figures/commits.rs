@@ -72,7 +72,8 @@ impl Pair {
         writers: usize,
         rounds: u32,
     ) -> Result<(), Failure> {
-        let (mut apolo, mut etcd) = (Turns::default(), Turns::default());
+        let mut apolo = Turns::default();
+        let mut etcd = Turns::default();
         self.apolo(at, writers, WARM_UP).await?;
         self.etcd(at, writers, WARM_UP).await?;
         for round in 0..rounds {

@@ -55,8 +55,8 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
 /// Reads new and aged copies in turns.
 pub(crate) fn read_aged(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     eprintln!("reading {GUILDS} guilds after {AGING_EVENTS} events each, {rounds} rounds");
-    let ((_new_folder, _, new), (_aged_folder, _, mut aged)) =
-        (new_copies(GUILDS)?, new_copies(GUILDS)?);
+    let (_new_folder, _, new) = new_copies(GUILDS)?;
+    let (_aged_folder, _, mut aged) = new_copies(GUILDS)?;
     Runtime::new()?.block_on(async {
         pass_events(&mut aged, AGING_EVENTS * u32::try_from(GUILDS)?, INTENTS).await;
         let mut pairs = Vec::new();
@@ -115,7 +115,8 @@ async fn read(shards: &[Shard]) -> Result<f64, Failure> {
 
 impl Shard {
     fn new(guilds: &Guilds, options: &WorldOptions, id: ShardId) -> Self {
-        let (mut world, sequence) = (ShardWorld::new(options, id), Sequence(0));
+        let mut world = ShardWorld::new(options, id);
+        let sequence = Sequence(0);
         world.use_real_sizes();
         let mut shard = Self { world, copy: guilds.shard(id, None, sequence), sequence };
         shard.copy.begin_session(&SessionId("session".to_owned()));

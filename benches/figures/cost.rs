@@ -198,7 +198,8 @@ impl Contender {
     }
 
     async fn usage(&self) -> Result<Usage, Failure> {
-        let (cluster, bot) = (&self.cluster, self.bot.id().ok_or("the bot has ended")?);
+        let cluster = &self.cluster;
+        let bot = self.bot.id().ok_or("the bot has ended")?;
         Ok(Usage {
             packets: cluster.packets().await?,
             node_seconds: cluster.processor_time()?.as_secs_f64(),

@@ -69,7 +69,8 @@ impl Etcd {
         let named = members.iter().map(|member| format!("{}=http://{}", member.name, member.peer));
         let cluster = named.collect::<Vec<_>>().join(",");
         let client = reqwest::Client::builder().timeout(PUT_WITHIN).build()?;
-        let (directory, words) = (TempDir::new()?, words.to_vec());
+        let directory = TempDir::new()?;
+        let words = words.to_vec();
         let mut etcd = Self { members, client, words, cluster, directory };
         for member in 0..etcd.members.len() {
             etcd.restart(member)?;
@@ -155,7 +156,8 @@ impl Etcd {
         let mut attempts = JoinSet::new();
         while killed.elapsed() < FIRST_WITHIN {
             for member in &alive {
-                let (client, url) = (self.client.clone(), url(member, "kv/put"));
+                let client = self.client.clone();
+                let url = url(member, "kv/put");
                 attempts.spawn(async move {
                     let put = put(&client, &url, 0, bytes);
                     matches!(tokio::time::timeout(ATTEMPT_WITHIN, put).await, Ok(Ok(())))
@@ -199,7 +201,8 @@ fn launch(
     words: &[&str],
     directory: &Path,
 ) -> Result<Child, Failure> {
-    let (client, peer) = (format!("http://{}", member.client), format!("http://{}", member.peer));
+    let client = format!("http://{}", member.client);
+    let peer = format!("http://{}", member.peer);
     let log = directory.join(format!("{}.log", member.name));
     Ok(mortal::command(PROGRAM, &log)?
         .args(["--name", &member.name])

@@ -165,7 +165,8 @@ async fn take_turn(
         Some(entry) => harness::bot::url(entry),
         None => format!("{}/?v=10&encoding=json&compress=zstd-stream", discord.gateway_url()),
     };
-    let (arrivals, began) = (Arrivals::default(), Instant::now());
+    let arrivals = Arrivals::default();
+    let began = Instant::now();
     let start = |index| Client::start(&url, [index, shards], &arrivals, Duration::ZERO);
     let clients = try_join_all((0..shards).map(start)).await?;
     let loaded_ms = began.elapsed().as_secs_f64() * 1e3;
@@ -187,10 +188,12 @@ async fn take_turn(
     }
 
     let used = || Ok::<_, Failure>((cluster.processor_time()?, processor_time("self")?));
-    let (before, began) = (used()?, Instant::now());
+    let before = used()?;
+    let began = Instant::now();
     chat.flood(SENDS_FOR)?;
     let events = chat.finish()?.len() as f64;
-    let (took, after) = (began.elapsed(), used()?);
+    let took = began.elapsed();
+    let after = used()?;
     let each = |time: Duration| time.as_secs_f64() * 1e6 / events;
 
     sleep(PINGED_WITHIN).await;
@@ -201,7 +204,8 @@ async fn take_turn(
 
 /// Measures the memory of a node whose only client is far too slow, so that all backlogs and queues are full.
 async fn fill(report: &mut Report) -> Result<(), Failure> {
-    let ((shards, limit), (per_second, lasts)) = (FULL_NODE, FILLS);
+    let (shards, limit) = FULL_NODE;
+    let (per_second, lasts) = FILLS;
     eprintln!("filling the backlogs of {shards} shards");
     let cluster = Cluster::start(simulator(shards).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
@@ -212,7 +216,8 @@ async fn fill(report: &mut Report) -> Result<(), Failure> {
     sleep(lasts).await;
     let mib = |bytes: f64| vec![bytes / f64::from(1 << 20)];
     report.add(format!("shards: {shards}, resident with empty backlogs"), "MiB", None, mib(idle));
-    let (name, goal) = (format!("shards: {shards}, peak with full backlogs"), Goal::AtMost(limit));
+    let name = format!("shards: {shards}, peak with full backlogs");
+    let goal = Goal::AtMost(limit);
     report.add(name, "MiB", Some(goal), mib(cluster.peak(home)?));
     Ok(())
 }
@@ -260,7 +265,8 @@ impl Chat<'_> {
         while self.arrivals.lock().len() < self.sent.len() && began.elapsed() < PATIENCE {
             thread::sleep(Duration::from_millis(1));
         }
-        let (sent, arrived) = (self.sent.split_off(0), self.arrivals.lock().split_off(0));
+        let sent = self.sent.split_off(0);
+        let arrived = self.arrivals.lock().split_off(0);
         if sent.len() != arrived.len() {
             return Err(format!("{} of {} messages have arrived", arrived.len(), sent.len()).into());
         }

@@ -46,7 +46,8 @@ impl Client {
         let mut connection = Connection::open(url).await?;
         let session =
             Session::new(identify("a.benchmark.token", INTENTS, &json!({ "shard": shard })));
-        let ((close, closes), (awaited, mut missing)) = (oneshot::channel(), watch::channel(None));
+        let (close, closes) = oneshot::channel();
+        let (awaited, mut missing) = watch::channel(None);
         let arrivals = arrivals.clone();
         let task = tokio::spawn(async move {
             tokio::select! {

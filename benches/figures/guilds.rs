@@ -62,7 +62,8 @@ fn start_bot(url: &str) -> Result<NodeProcess, Failure> {
         .spawn()?;
     let output = child.stdout.take().ok_or("no output")?;
     let bot = NodeProcess(child);
-    let (mut said, mut output) = (String::new(), BufReader::new(output));
+    let mut said = String::new();
+    let mut output = BufReader::new(output);
     output.read_line(&mut said)?;
     // The rest of the output has to be read, or the bot ends with an error.
     thread::spawn(move || io::copy(&mut output, &mut io::sink()));
@@ -128,8 +129,10 @@ struct NodeSize {
 }
 
 async fn sizes(report: &mut Report, rounds: u32) -> Result<(), Failure> {
-    let (mut disk, mut resident, mut peak, mut added) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut disk = Vec::new();
+    let mut resident = Vec::new();
+    let mut peak = Vec::new();
+    let mut added = Vec::new();
     for _ in 0..rounds {
         let without = large_node("--guild-state=off").await?;
         let with = large_node("--guild-state=on").await?;

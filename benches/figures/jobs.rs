@@ -128,7 +128,8 @@ impl Contenders {
 
     async fn kill(&mut self, report: &mut Report, rounds: u32) -> Result<(), Failure> {
         for (name, bull_mq) in &mut self.bull_mqs {
-            let (mut restarts, mut lost) = (Vec::new(), Vec::new());
+            let mut restarts = Vec::new();
+            let mut lost = Vec::new();
             for _ in 0..rounds {
                 restarts.push(bull_mq.kill_worker(AT_ONCE).await?.as_secs_f64());
             }
@@ -157,7 +158,8 @@ impl Contenders {
         let mut micros = Vec::new();
         while micros.len() < added.len() {
             if began.elapsed() > WELL_WITHIN {
-                let (done, added) = (micros.len(), added.len());
+                let done = micros.len();
+                let added = added.len();
                 return Err(
                     format!("{done} of {added} jobs were done within {WELL_WITHIN:?}").into()
                 );

@@ -73,12 +73,14 @@ impl JobsClient {
         if at_once == 0 {
             return Ok(());
         }
-        let (jobs, waits) = (self.jobs.clone(), Arc::clone(&self.waits));
+        let jobs = self.jobs.clone();
+        let waits = Arc::clone(&self.waits);
         let mut server = jobs.serve(QUEUE, at_once);
         tokio::spawn(async move {
             while let Some(assigned) = server.next().await {
                 let wait = waited(&assigned.job);
-                let (jobs, waits) = (jobs.clone(), Arc::clone(&waits));
+                let jobs = jobs.clone();
+                let waits = Arc::clone(&waits);
                 tokio::spawn(async move {
                     let done = JobEnd::new(RunEnd::Done);
                     if matches!(jobs.end(assigned.id, assigned.run, done).await, Ok(true)) {

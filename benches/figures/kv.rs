@@ -168,7 +168,8 @@ async fn set(
     for writer in 0..writers {
         let mut connection = connection.clone();
         tasks.spawn(async move {
-            let (mut micros, value) = (Vec::new(), "A".repeat(bytes));
+            let mut micros = Vec::new();
+            let value = "A".repeat(bytes);
             while Instant::now() < until {
                 let began = Instant::now();
                 let mut set = redis::cmd("SET");

@@ -187,7 +187,8 @@ async fn write(raft: &RaftHandle, writers: usize, span: Duration) -> Result<Vec<
     let count = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..writers {
-        let (raft, count) = (raft.clone(), Arc::clone(&count));
+        let raft = raft.clone();
+        let count = Arc::clone(&count);
         tasks.spawn(async move {
             let mut micros = Vec::new();
             while Instant::now() < until {
@@ -216,9 +217,11 @@ async fn put(
     let value = Bytes::from(vec![b'A'; bytes]);
     let mut tasks = JoinSet::new();
     for writer in 0..writers {
-        let (values, value) = (kv.namespace(NAMESPACE), value.clone());
+        let values = kv.namespace(NAMESPACE);
+        let value = value.clone();
         tasks.spawn(async move {
-            let (mut micros, key) = (Vec::new(), format!("{writer:08}"));
+            let mut micros = Vec::new();
+            let key = format!("{writer:08}");
             while Instant::now() < until {
                 let began = Instant::now();
                 values.put(&key, value.clone()).await?;
@@ -235,7 +238,8 @@ async fn put(
 }
 
 async fn read(kv: &Kv, span: Duration) -> Result<Answer, Failure> {
-    let (values, until) = (kv.namespace(NAMESPACE).local(), Instant::now() + span);
+    let values = kv.namespace(NAMESPACE).local();
+    let until = Instant::now() + span;
     let mut count = 0;
     while Instant::now() < until {
         values.get("00000000").await?.ok_or("the value is gone")?;

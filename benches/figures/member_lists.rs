@@ -40,7 +40,8 @@ pub(crate) fn measure(report: &mut Report, guilds: u32) -> Result<(), Failure> {
             let before = (passed_to_kernel()?, writer_seconds()?);
             pass_events(&mut shards, events, INTENTS | GUILD_MEMBERS).await;
             let each = |total: f64| vec![total / f64::from(events)];
-            let (written, seconds) = (passed_to_kernel()? - before.0, writer_seconds()? - before.1);
+            let written = passed_to_kernel()? - before.0;
+            let seconds = writer_seconds()? - before.1;
             report.add(format!("written for an event, {name}"), "bytes", None, each(written));
             report.add(format!("processor for an event, {name}"), "µs", None, each(seconds * 1e6));
             if has_lists {
@@ -83,9 +84,11 @@ async fn request_all(report: &mut Report, shards: &mut [Shard]) -> Result<(), Fa
 async fn move_lists(owner: &Guilds, position: Sequence) -> Result<f64, Failure> {
     let folder = TempDir::new()?;
     fs::write(folder.path().join("identity"), "")?;
-    let (shard, session) = (ShardId(0), SessionId("session".to_owned()));
+    let shard = ShardId(0);
+    let session = SessionId("session".to_owned());
     let copy = Guilds::open(folder.path()).keep(shard, &session, position);
-    let (standby, began) = (copy.reader(), Instant::now());
+    let standby = copy.reader();
+    let began = Instant::now();
     let wanted = standby.wanted_lists().await.ok_or("the disk is nearly full")?;
     let mut lent = owner.lend_lists(shard, wanted).await.ok_or("the owner has no lists")?;
     while let Some(records) = Some(lent.read()).filter(|records| !records.is_empty()) {

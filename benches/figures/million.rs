@@ -69,7 +69,8 @@ async fn run(report: &mut Report, guilds: u32, bot_threads: &Handle) -> Result<(
     tell_copies(report, &cluster, "first start", began).await?;
     let bot = start_bot(report, &cluster, bot_shards, bot_threads).await;
     let bot = bot.map_err(|error| format!("{error}\n{}", cluster.nodes.last_lines()))?;
-    let (mut bytes, mut resident) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut resident = Vec::new();
     for node in cluster.nodes.running() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;
         bytes.push(size.ok_or("a node does not say how large its copies are")? / 1e9);
@@ -122,16 +123,19 @@ async fn start_bot(
         }
     };
 
-    let (began, nodes_before) = (Instant::now(), cluster.processor_time()?);
+    let began = Instant::now();
+    let nodes_before = cluster.processor_time()?;
     let bot: Vec<Client> =
         stream::iter(0..bot_shards).map(start).buffer_unordered(cores).try_collect().await?;
-    let (took, by_bot) = (began.elapsed(), bot_processor_time()?);
+    let took = began.elapsed();
+    let by_bot = bot_processor_time()?;
     let by_nodes = cluster.processor_time()? - nodes_before;
 
     add(report, "the bot gets its guilds", took);
     add(report, "the bot's processor time for that", by_bot);
     add(report, "the nodes' processor time for that", by_nodes);
-    let (ratio, goal) = (took.div_duration_f64(by_bot + by_nodes), Some(Goal::AtMost(1.3)));
+    let ratio = took.div_duration_f64(by_bot + by_nodes);
+    let goal = Some(Goal::AtMost(1.3));
     let name = format!("{NAME}: the bot's start, to that processor time");
     report.add(name.as_str(), "ratio", goal, vec![ratio]);
     report.add(format!("{name} on {cores} cores"), "ratio", goal, vec![ratio * cores as f64]);
@@ -182,7 +186,8 @@ async fn tell_copies(
     add(report, &format!("{after} to all guilds on two nodes"), second - began);
     let truth = cluster.simulator.truth();
     let goal = Some(Goal::AtMost(cluster.shards as f64));
-    let (accepted, refused) = (truth.identifies_accepted as f64, truth.identifies_refused as f64);
+    let accepted = truth.identifies_accepted as f64;
+    let refused = truth.identifies_refused as f64;
     report.add(format!("{NAME}: identifies after the {after}"), "", goal, vec![accepted]);
     // A simulator that is short of processor time reads some too late, and then the next one comes too early.
     let goal = Some(Goal::AtMost(0.0));

@@ -60,7 +60,8 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 
 /// Starts the cluster of a small bot.
 pub(crate) async fn start(nodes: usize, per_second: u32) -> Result<Cluster, Failure> {
-    let (recommended_shards, event_rate) = (ShardTotal::new(SHARDS)?, per_second.into());
+    let recommended_shards = ShardTotal::new(SHARDS)?;
+    let event_rate = per_second.into();
     let options = Options { guilds: GUILDS, recommended_shards, event_rate, ..Options::default() };
     Cluster::start(Simulator::start(options).await?, nodes, SHARDS as usize, &[]).await
 }
@@ -86,7 +87,8 @@ async fn observe(nodes: usize, per_second: u32, rounds: u32) -> Result<Vec<Usage
 
 async fn round(cluster: &Cluster, node: usize) -> Result<Usage, Failure> {
     let process = cluster.process(node);
-    let (time, bytes) = (processor_time(&process)?, written(&process)?);
+    let time = processor_time(&process)?;
+    let bytes = written(&process)?;
     sleep(ROUND).await;
     Ok(Usage {
         core_percent: (processor_time(&process)? - time).div_duration_f64(ROUND) * 100.0,

@@ -101,7 +101,8 @@ async fn accept(
     progress: Arc<Progress>,
 ) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (recording, opened) = (Arc::clone(&recording), opened.clone());
+        let recording = Arc::clone(&recording);
+        let opened = opened.clone();
         let progress = Arc::clone(&progress);
         tokio::spawn(async move {
             if let Err(failure) = serve(stream, &recording, opened, &progress).await {

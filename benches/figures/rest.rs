@@ -103,8 +103,8 @@ fn add_figures(report: &mut Report, name: &str, own: &[Turn], direct: Option<&Ve
         let goal = direct.filter(|_| word == "p50").map(|_| Goal::AtMost(2.0));
         report.add(format!("REST, {name}: {what}, {word}"), "ms", goal, samples.collect());
     }
-    let (goal, rates) =
-        (direct.map(|_| Goal::AtLeast(10_000.0)), own.iter().map(|turn| turn.per_second));
+    let goal = direct.map(|_| Goal::AtLeast(10_000.0));
+    let rates = own.iter().map(|turn| turn.per_second);
     report.add(format!("REST, {name}: requests"), "1/s", goal, rates.collect());
     if direct.is_some() {
         let used = own.iter().map(|turn| turn.used_us).collect();
@@ -115,7 +115,8 @@ fn add_figures(report: &mut Report, name: &str, own: &[Turn], direct: Option<&Ve
 async fn take_turn(cluster: &Cluster, address: SocketAddr) -> Result<Turn, Failure> {
     let latencies = time(address, "channels/1/typing").await?;
     let (connections, lasts) = LOAD;
-    let (began, used) = (Instant::now(), cluster.processor_time()?);
+    let began = Instant::now();
+    let used = cluster.processor_time()?;
     let counts = (0..connections).map(async |nth| {
         let mut client = Client::connect(address, &format!("channels/{nth}/typing")).await?;
         let mut count = 0_u32;
@@ -132,7 +133,8 @@ async fn take_turn(cluster: &Cluster, address: SocketAddr) -> Result<Turn, Failu
 
 /// The sorted latencies of one request after the other, in milliseconds.
 async fn time(address: SocketAddr, path: &str) -> Result<Vec<f64>, Failure> {
-    let (mut client, mut latencies) = (Client::connect(address, path).await?, Vec::new());
+    let mut client = Client::connect(address, path).await?;
+    let mut latencies = Vec::new();
     client.call().await?;
     for _ in 0..TIMED {
         let began = Instant::now();
@@ -148,7 +150,8 @@ async fn upload(report: &mut Report, cluster: &Cluster, node: usize) -> Result<(
     let before = cluster.resident(node)?;
     let request =
         post(&reqwest::Client::new(), cluster.nodes.gateway(node), 1).body(vec![7; UPLOAD_BYTES]);
-    let (mut sending, mut most) = (Box::pin(request.send()), before);
+    let mut sending = Box::pin(request.send());
+    let mut most = before;
     let answer = loop {
         let ended = timeout(LOOK_EVERY, &mut sending).await;
         most = most.max(cluster.resident(node)?);
@@ -170,16 +173,19 @@ async fn interactions(
     rounds: u32,
 ) -> Result<(), Failure> {
     limit(cluster, 1);
-    let (client, mut flood) = (reqwest::Client::new(), JoinSet::new());
+    let client = reqwest::Client::new();
+    let mut flood = JoinSet::new();
     for _ in 0..FLOOD {
-        let (client, address) = (client.clone(), cluster.nodes.gateway(node));
+        let client = client.clone();
+        let address = cluster.nodes.gateway(node);
         flood.spawn(async move {
             while post(&client, address, 1_000).send().await.is_ok() {
                 sleep(10 * LOOK_EVERY).await;
             }
         });
     }
-    let (path, mut added) = ("interactions/1/token/callback", Vec::new());
+    let path = "interactions/1/token/callback";
+    let mut added = Vec::new();
     for _ in 0..rounds {
         until(cluster, node, "apolo_rest_waiting", |waiting| waiting >= 500.0).await?;
         let through = time(cluster.nodes.gateway(node), path).await?;

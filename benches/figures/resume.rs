@@ -71,7 +71,8 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         }
         let truth = cluster.simulator.truth();
         if truth.identifies_accepted != spent || !truth.broken.is_empty() {
-            let (identifies, broken) = (truth.identifies_accepted - spent, truth.broken);
+            let identifies = truth.identifies_accepted - spent;
+            let broken = truth.broken;
             return Err(
                 format!("{identifies} identifies after the start, broken: {broken:?}").into()
             );

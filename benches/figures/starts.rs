@@ -38,7 +38,8 @@ fn discord() -> Result<Options, Failure> {
 
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     eprintln!("starts of {SHARDS} shards, {rounds} rounds and {RESTARTS} restarts in each");
-    let (mut starts, mut restarts) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut restarts = Vec::new();
     for _ in 0..rounds {
         Runtime::new()?.block_on(round(&mut starts, &mut restarts))?;
     }
@@ -71,7 +72,8 @@ async fn round(starts: &mut Vec<f64>, restarts: &mut Vec<f64>) -> Result<(), Fai
     }
     let truth = node.simulator.truth();
     if truth.identifies_accepted != u64::from(SHARDS) || !truth.broken.is_empty() {
-        let (identifies, broken) = (truth.identifies_accepted, truth.broken);
+        let identifies = truth.identifies_accepted;
+        let broken = truth.broken;
         return Err(
             format!("{identifies} identifies instead of {SHARDS}, broken: {broken:?}").into()
         );

@@ -83,10 +83,13 @@ fn record() -> Result<Recording, Failure> {
 
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let recording = Arc::new(record()?);
-    let (events, mb) = (recording.events(), recording.bytes() as f64 / 1e6);
+    let events = recording.events();
+    let mb = recording.bytes() as f64 / 1e6;
     eprintln!("throughput over {SHARDS} shards, {events} events, {mb:.1} MB, {rounds} rounds");
     for form in [Form::Typed, Form::Raw] {
-        let (mut bare, mut apolo, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bare = Vec::new();
+        let mut apolo = Vec::new();
+        let mut ratios = Vec::new();
         for round in 0..rounds {
             // The second run may find warmer caches, so the order changes each round.
             let (bare_rate, apolo_rate) = if round % 2 == 0 {
@@ -114,7 +117,9 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 /// Compares the same events with and without the copy of the guilds.
 pub(crate) fn with_copy(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let recording = Arc::new(record()?);
-    let (mut with, mut without, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let mut with = Vec::new();
+    let mut without = Vec::new();
+    let mut ratios = Vec::new();
     for round in 0..rounds {
         let run = |has_copy| rate(&recording, Subject::Guilds { has_copy }, Form::Raw);
         let (one, other) =

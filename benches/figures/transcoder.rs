@@ -36,7 +36,8 @@ impl Transcoder {
             Self::Zstd => Ok(Message::binary(recorded.clone())),
             Self::Zlib(inflater, deflater) => {
                 let text = inflate(inflater, recorded)?;
-                let (mut output, before) = (Vec::with_capacity(STEP), deflater.total_in());
+                let mut output = Vec::with_capacity(STEP);
+                let before = deflater.total_in();
                 loop {
                     let read = usize::try_from(deflater.total_in() - before)?;
                     deflater.compress_vec(&text[read..], &mut output, FlushCompress::Sync)?;

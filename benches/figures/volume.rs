@@ -42,14 +42,17 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     let simulator = Simulator::start(options).await?;
     let began = simulator.truth().at_ms;
     let node = Cluster::start(simulator, 1, SHARDS as usize, &[]).await?;
-    let (took, simulator) = ((node.connected().await? - began) as f64, &node.simulator);
+    let took = (node.connected().await? - began) as f64;
+    let simulator = &node.simulator;
 
-    let (from, at) = (sent(&simulator.truth()), Instant::now());
+    let from = sent(&simulator.truth());
+    let at = Instant::now();
     sleep(WATCHED).await;
     let truth = simulator.truth();
     let rate = (sent(&truth) - from) as f64 / at.elapsed().as_secs_f64();
     if truth.identifies_accepted != u64::from(SHARDS) || !truth.broken.is_empty() {
-        let (identifies, broken) = (truth.identifies_accepted, truth.broken);
+        let identifies = truth.identifies_accepted;
+        let broken = truth.broken;
         return Err(
             format!("{identifies} identifies instead of {SHARDS}, broken: {broken:?}").into()
         );

@@ -90,7 +90,8 @@ async fn accept(
     let builder = ServerBuilder::new().config(config).limits(limits);
     let upgraded = timeout(UPGRADE_TIMEOUT, builder.accept(wire)).await;
     let Ok(Ok((_, socket))) = upgraded else { return ConnectionEnd::Refused { status: 400 } };
-    let (core, kill) = (core.clone(), kill.clone());
+    let core = core.clone();
+    let kill = kill.clone();
     let transport = match transport {
         Ok(transport) => transport,
         Err(violation) => {
@@ -161,7 +162,8 @@ impl ConnectionLine {
         let patience = 2 * self.core.options.heartbeat_interval;
         let mut protocol = ProtocolState::default();
         let step = patience / PATIENCE_STEPS;
-        let (mut deadline, mut steps_left) = (Instant::now() + step, PATIENCE_STEPS);
+        let mut deadline = Instant::now() + step;
+        let mut steps_left = PATIENCE_STEPS;
         let mut closing = false;
         let mut end = None;
         loop {

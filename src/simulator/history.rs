@@ -35,7 +35,8 @@ impl MessageHistory {
 
     /// The messages of a channel, by their ids.
     pub(super) fn of(&self, channel: u64) -> BTreeMap<u64, Value> {
-        let (channel, mut messages) = (channel.to_string(), BTreeMap::new());
+        let channel = channel.to_string();
+        let mut messages = BTreeMap::new();
         for event in self.events.iter().filter(|event| event.data.contains(&channel)) {
             let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
             if event.name.starts_with("MESSAGE_DELETE") {

@@ -49,7 +49,8 @@ pub(super) struct PartState {
 
 impl WorldPart {
     pub(super) fn new(id: ShardId, total: ShardTotal, world: ShardWorld) -> Self {
-        let (voice, place) = (BotVoice::default(), (id, total));
+        let voice = BotVoice::default();
+        let place = (id, total);
         let history = MessageHistory::new(total);
         let state =
             PartState { world, voice, history, generating: false, place, shards: Vec::new() };
@@ -85,7 +86,8 @@ impl PartState {
         &mut self,
         happen: impl FnOnce(&mut ShardWorld) -> Result<WorldEvent, E>,
     ) -> Result<WorldEvent, E> {
-        let (before, shards) = (self.moves(), self.shards());
+        let before = self.moves();
+        let shards = self.shards();
         let event = happen(&mut self.world)?;
         self.spread(&event, before, shards.iter().map(|shard| (&**shard, true)));
         shards.iter().for_each(|shard| shard.lock().wake_writers());
@@ -95,7 +97,8 @@ impl PartState {
 
     /// Makes `count` events. Returns the connections that read too slowly.
     fn happen(&mut self, core: &SimulatorCore, count: u64) -> Vec<u64> {
-        let (shards, now) = (self.shards(), UnixMillis::now());
+        let shards = self.shards();
+        let now = UnixMillis::now();
         let intents = shards.iter().fold(0, |all, shard| all | shard.lock().intents());
         let withheld: Vec<_> =
             shards.iter().map(|shard| core.withheld(shard, Instant::now())).collect();
@@ -126,7 +129,8 @@ impl PartState {
         (joins, leaves): (u64, u64),
         shards: impl Iterator<Item = (&'a SimulatedShard, bool)>,
     ) {
-        let ((id, total), mut guild) = (self.place, None);
+        let (id, total) = self.place;
+        let mut guild = None;
         for (shard, is_sent) in shards {
             let has_it = shard.total == total
                 || match *guild.get_or_insert_with(|| guild_of(event)) {

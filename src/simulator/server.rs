@@ -41,7 +41,8 @@ pub(super) async fn accept(core: Arc<SimulatorCore>, listener: TcpListener, rout
             () = core.stopped() => return,
         };
         let Ok(permit) = room.clone().try_acquire_owned() else { continue };
-        let (core, router) = (core.clone(), router.clone());
+        let core = core.clone();
+        let router = router.clone();
         core.clone().tasks.spawn(async move {
             serve(core, stream, router).await;
             drop(permit);

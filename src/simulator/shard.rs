@@ -91,14 +91,17 @@ impl SimulatedShard {
         let own =
             state.session(session).filter(|session| session.connection() == Some(connection))?;
         let due = own.due(Instant::now(), Duration::from_millis(distortion.delay_ms.into()));
-        let (batch, view) = (own.pull(max.min(due)), own.view);
+        let batch = own.pull(max.min(due));
+        let view = own.view;
         drop(state);
         Some(batch.into_iter().map(|entry| self.write(entry, view, distortion)).collect())
     }
 
     /// The number of guilds and members.
     pub(super) fn truth(&self) -> ShardTruth {
-        let (mut guilds, mut unavailable, mut members) = (0, 0, 0);
+        let mut guilds = 0;
+        let mut unavailable = 0;
+        let mut members = 0;
         let count = |guilds| u32::try_from(guilds).unwrap_or(u32::MAX);
         let parts: Vec<_> = self.parts.iter().map(|part| (part.total, part.lock())).collect();
         for (total, part) in &parts {
@@ -116,8 +119,10 @@ impl SimulatedShard {
             }
         }
         let ShardState { joins, leaves, .. } = *self.lock();
-        let (guilds, unavailable) = (count(guilds), count(unavailable));
-        let (shard, total) = (self.id.0, self.total.get());
+        let guilds = count(guilds);
+        let unavailable = count(unavailable);
+        let shard = self.id.0;
+        let total = self.total.get();
         ShardTruth { shard, total, guilds, unavailable, members, joins, leaves }
     }
 
@@ -126,7 +131,8 @@ impl SimulatedShard {
         let mut state = self.lock();
         let distortion = state.distortion;
         let session = state.session(session)?;
-        let (entry, view) = (session.newest_sent()?, session.view);
+        let entry = session.newest_sent()?;
+        let view = session.view;
         drop(state);
         Some(self.write(entry, view, distortion))
     }

@@ -124,7 +124,8 @@ fn a_unit_has_the_whole_line_and_no_secret() {
 
     let output = startup(&["npm", "start", "--", "--help"]);
 
-    let (unit, said) = (stdout(&output), stderr(&output));
+    let unit = stdout(&output);
+    let said = stderr(&output);
     assert!(unit.contains(" run --bot-memory 1G -- npm start -- --help\n"), "{unit}{said}");
     assert!(unit.contains("\nEnvironment=PATH=/nvm:/usr/bin\n") && !unit.contains(TOKEN), "{unit}");
     for part in ["the token is only in this shell", "APOLO_LOG", "systemctl enable --now apolo-"] {
@@ -521,7 +522,8 @@ fn without_a_node_the_health_check_fails_and_says_so() {
 
 #[test]
 fn only_the_version_command_adds_the_commit() {
-    let (command, flag) = (apolo(&["version"], &[]), apolo(&["--version"], &[]));
+    let command = apolo(&["version"], &[]);
+    let flag = apolo(&["--version"], &[]);
 
     let shown = stdout(&command);
     let commit = shown.split_once(", commit ").map_or("", |(_, rest)| rest);

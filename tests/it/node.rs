@@ -35,7 +35,8 @@ async fn a_released_log_filter_selects_the_lines_of_its_modules() {
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let targets: Vec<_> = lines.map(|line| line["target"].as_str().unwrap().to_owned()).collect();
     let count = |start| targets.iter().filter(|target| target.starts_with(start)).count();
-    let (gateway, start) = (count("apolo::gateway::"), count("apolo::node::start::"));
+    let gateway = count("apolo::gateway::");
+    let start = count("apolo::node::start::");
     assert!(gateway > 0 && start > 0, "{log}");
     assert_eq!(count("apolo"), gateway + start, "{log}");
 }

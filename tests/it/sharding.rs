@@ -125,7 +125,8 @@ fn small_ids_all_land_on_the_first_shard() {
 #[test]
 fn ten_shards_are_balanced_within_five_percent() {
     let counts = distribution(200_000, 10);
-    let (most, least) = (counts.values().max().copied(), counts.values().min().copied());
+    let most = counts.values().max().copied();
+    let least = counts.values().min().copied();
     let spread = most.zip(least).map(|(most, least)| most - least).expect("ten shards");
 
     assert_eq!(counts.len(), 10);

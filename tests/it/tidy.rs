@@ -297,6 +297,17 @@ fn no_condition_hides_in_a_filter() {
 }
 
 #[test]
+fn no_closure_calls_its_argument_it() {
+    let complaints = each_line(|_, line| {
+        let is_unnamed =
+            ["|it|", "|it:", "|it,", " it|", "|(it,", " it)|"].map(|form| line.contains(form));
+        is_unnamed.contains(&true).then(|| "name the argument after its content".to_owned())
+    });
+
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
 fn no_statement_assigns_a_tuple_to_a_tuple() {
     let mut complaints = String::new();
     for source in sources() {
@@ -309,11 +320,15 @@ fn no_statement_assigns_a_tuple_to_a_tuple() {
 }
 
 #[test]
-fn the_scanner_tells_a_tuple_assignment_from_a_declaration() {
+fn the_scanner_tells_two_assignments_from_one() {
     let assignments = "(a, b) = (1, 2);\n(a, *b()) =\n    (1, 2);\nwith(|c| (c.a, c.b) = (1, 2));";
-    let others = "let (a, b) = (1, 2);\n(a, b) = pair();\n(a, b) == (1, 2)\n*at(a, b) = (1, 2);";
+    let declarations =
+        "let (a, b) = (1, 2);\nlet (a, b) = (c + d).split(1, 2);\nlet (a, b) = (f(), 2);";
+    let others =
+        "let (a, b) = (c, d) else {};\n(a, b) = pair();\n(a, b) == (1, 2)\n*at(a, b) = (1, 2);";
 
     assert_eq!(tuple_assignments(assignments), [1, 2, 4]);
+    assert_eq!(tuple_assignments(declarations), [1, 3]);
     assert!(tuple_assignments(others).is_empty());
 }
 
@@ -378,7 +393,8 @@ fn each_line(judge: impl Fn(&Source, &str) -> Option<String>) -> String {
 fn tuple_assignments(text: &str) -> Vec<usize> {
     let mut lines = Vec::new();
     for (at, sign) in text.match_indices(") =") {
-        if !text[at + sign.len()..].trim_start().starts_with('(') {
+        let value = text[at + sign.len()..].trim_start();
+        if !value.starts_with('(') {
             continue;
         }
         let mut depth = 1;
@@ -388,11 +404,24 @@ fn tuple_assignments(text: &str) -> Vec<usize> {
         });
         let before = text[..open.unwrap_or(0)].trim_end_matches(' ');
         // A statement, or the body of a closure or of a match arm.
-        if before.is_empty() || before.ends_with(['\n', '{', '|']) || before.ends_with("=>") {
+        let is_assignment =
+            before.is_empty() || before.ends_with(['\n', '{', '|']) || before.ends_with("=>");
+        let is_declaration = before.ends_with("let") && after_brackets(value).starts_with(';');
+        if is_assignment || is_declaration {
             lines.push(before.matches('\n').count() + 1);
         }
     }
     lines
+}
+
+/// What follows the round brackets with which `text` begins.
+fn after_brackets(text: &str) -> &str {
+    let mut depth = 0;
+    let close = text.find(|c: char| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
+        depth == 0
+    });
+    close.map_or("", |close| &text[close + 1..])
 }
 
 /// Rewrites a group such as `crate::{relay, api}` so that its `start` stands before each path. Line numbers stay the same.
@@ -403,7 +432,9 @@ fn spell_out_groups(text: &str, start: &str) -> String {
     while let Some(at) = rest.find(&open) {
         let (before, group) = rest.split_at(at + open.len());
         spelled.push_str(before);
-        let (mut depth, mut awaited, mut end) = (1, true, group.len());
+        let mut depth = 1;
+        let mut awaited = true;
+        let mut end = group.len();
         for (at, c) in group.char_indices() {
             match c {
                 '{' => depth += 1,

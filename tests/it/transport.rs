@@ -226,7 +226,8 @@ async fn story(seed: u64) -> String {
     let began = Instant::now();
     let mut told = String::new();
     for round in 0..40_u64 {
-        let (from, to) = (round % 4, (round * 7 + 1) % 4);
+        let from = round % 4;
+        let to = (round * 7 + 1) % 4;
         match round {
             10 => network.partition(address(1), address(2)),
             15 => network.block(address(3), address(4)),
@@ -298,7 +299,9 @@ async fn a_joiner_meets_joiners_and_members_and_learns_when_it_has_met_itself() 
             let socket = network.join(address(id), CertificateIdentity::joiner(NodeId(id)));
             start(TransportOptions::simulated(socket, BootEpoch(1)))
         };
-        let (one, two, member) = (joiner(1), joiner(2), node(&network, 3, 1));
+        let one = joiner(1);
+        let two = joiner(2);
+        let member = node(&network, 3, 1);
 
         for (other, role) in [(2, CertificateRole::Joiner), (3, CertificateRole::Server)] {
             let meeting = one.meet(address(other), limits::FRAME).await.unwrap();

@@ -42,7 +42,8 @@ const KEPT: u64 = 5;
 const PAGE: usize = 2;
 
 fn page<R>(rows: impl Iterator<Item = R>, most: usize) -> KvPage<R> {
-    let (mut rows, most) = (rows.peekable(), most.min(PAGE));
+    let mut rows = rows.peekable();
+    let most = most.min(PAGE);
     KvPage { rows: rows.by_ref().take(most).collect(), more: rows.peek().is_some() }
 }
 
@@ -243,11 +244,9 @@ async fn unhalt_at_an_endpoint_needs_the_nodes_token() {
         apolo(&["unhalt"], &variables).await
     };
 
-    let (never, wrong, right) = (
-        unhalt(&closed, "right").await,
-        unhalt(&open, "wrong").await,
-        unhalt(&open, "right").await,
-    );
+    let never = unhalt(&closed, "right").await;
+    let wrong = unhalt(&open, "wrong").await;
+    let right = unhalt(&open, "right").await;
 
     assert_eq!(never.status.code(), Some(1));
     assert!(text(&never).contains("APOLO_API_TOKEN_FILE"), "{}", text(&never));

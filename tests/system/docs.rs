@@ -42,7 +42,8 @@ fn binary(data: &Path) -> Command {
 }
 
 async fn start(data: &Path) -> NodeProcess {
-    let (mut node, http) = (binary(data), free_address().to_string());
+    let mut node = binary(data);
+    let http = free_address().to_string();
     node.args(["dev", "--shards=4", "--guilds=40", "--event-rate=20", "--bot-addr=127.0.0.1:0"])
         .arg(format!("--data-dir={}", data.display()))
         .arg(format!("--http-addr={http}"))
@@ -61,7 +62,8 @@ async fn every_command_that_needs_one_node_works() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let _node = start(&data).await;
-    let (mut failed, mut ran) = (Vec::new(), 0);
+    let mut failed = Vec::new();
+    let mut ran = 0;
     // `tutorial` runs that page.
     for page in pages().into_iter().filter(|page| page.name != "docs/tutorial.md") {
         // Commands of one page may use files that earlier commands of that page have made.

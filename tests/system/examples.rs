@@ -35,7 +35,8 @@ fn says(command: &mut Command, wanted: &str) {
         while lines.next().is_some_and(|line| tell.send(line).is_ok()) {}
     });
 
-    let (deadline, mut lines) = (Instant::now() + DEADLINE, Vec::new());
+    let deadline = Instant::now() + DEADLINE;
+    let mut lines = Vec::new();
     let is_said = |lines: &[String]| lines.iter().any(|line| line.starts_with(wanted));
     while !is_said(&lines) && Instant::now() < deadline {
         lines.extend(told.recv_timeout(Duration::from_millis(100)).ok());
@@ -68,7 +69,8 @@ fn built(name: &str, discord: &Simulator, directory: &Path) -> Option<Command> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_shard_answers_with_its_guilds() {
-    let (discord, directory) = (discord().await, tempfile::tempdir().expect("a directory"));
+    let discord = discord().await;
+    let directory = tempfile::tempdir().expect("a directory");
 
     if let Some(mut example) = built("per_shard", &discord, directory.path()) {
         says(&mut example, GUILDS);
@@ -77,7 +79,8 @@ async fn each_shard_answers_with_its_guilds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shards_update_what_they_share_and_lose_nothing() {
-    let (discord, directory) = (discord().await, tempfile::tempdir().expect("a directory"));
+    let discord = discord().await;
+    let directory = tempfile::tempdir().expect("a directory");
 
     if let Some(mut example) = built("shared_state", &discord, directory.path()) {
         says(&mut example, "team red owns 82");

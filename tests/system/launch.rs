@@ -139,7 +139,8 @@ fn install_replaces_a_file_with_a_program_that_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_probe_of_a_bot_fails_only_while_its_process_stands_still() {
     let Some(bot) = bot() else { return };
-    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let folder = TempDir::new().unwrap();
+    let discord = Simulator::start(quiet_discord()).await;
     let discord = discord.unwrap();
     let variables = [("APOLO_ALIVE_DIR", "alive"), ("DISCORD_TOKEN", TOKEN)];
     let words = ["exec", "--gateway", &discord.api_url(), "--", "node", &bot];
@@ -176,7 +177,8 @@ async fn a_bot_does_not_outlive_a_killed_exec() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_does_not_exist_is_named_and_not_tried_again() {
-    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let folder = TempDir::new().unwrap();
+    let discord = Simulator::start(quiet_discord()).await;
     let discord = discord.unwrap();
     let variables = [("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)];
 
@@ -189,7 +191,8 @@ async fn a_command_that_does_not_exist_is_named_and_not_tried_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn run_takes_token_and_intents_from_the_bot_and_keeps_it_running_without_a_lost_event() {
     let Some(bot) = bot() else { return };
-    let (folder, options) = (TempDir::new().unwrap(), quiet_discord());
+    let folder = TempDir::new().unwrap();
+    let options = quiet_discord();
     let total = options.recommended_shards;
     let discord = Simulator::start(options).await.unwrap();
     fs::write(folder.path().join(".env"), format!("PREFIX=!\r\nDISCORD_TOKEN=\"{TOKEN}\"\r\n"))
@@ -306,7 +309,8 @@ async fn dev_prints_ids_that_the_bot_finds_and_says_how_the_bot_has_ended() {
 #[tokio::test]
 async fn commands_in_its_folder_find_dev_and_restart_deploys_its_bot() {
     let Some(bot) = bot() else { return };
-    let (folder, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let mut dev =
         Launched::node(folder.path(), "dev", &["--event-rate=0", "--", "node", &bot], &[]);
     let first = dev.pid("ready", 0).await;
@@ -415,7 +419,8 @@ async fn a_bot_behind_a_wrapper_has_time_to_end_in_an_orderly_way() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_predicts_that_a_start_refuses_changed_intents() {
-    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let folder = TempDir::new().unwrap();
+    let discord = Simulator::start(quiet_discord()).await;
     let discord = discord.unwrap();
     let variables = [("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)];
     let mut run = Launched::node(folder.path(), "run", &["--wait-for=none"], &variables);

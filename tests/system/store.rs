@@ -62,7 +62,8 @@ async fn a_write_to_a_full_disk_waits_and_nothing_acknowledged_is_lost() {
     let mut acknowledged = Vec::new();
     let (answer, answered) = mpsc::channel();
     for index in 0..300 {
-        let (answer, write) = (answer.clone(), StoreWrite::Append(vec![record(index, 100_000)]));
+        let answer = answer.clone();
+        let write = StoreWrite::Append(vec![record(index, 100_000)]);
         first.store.submit(write, Box::new(move |result| drop(answer.send((index, result)))));
     }
     until("the disk is full", async || first.store.pulse().is_full()).await;

@@ -76,7 +76,8 @@ impl Terminal {
         }
         skips::installs("npm", "tests/libraries").then_some(())?;
         let place = TempDir::new().expect("a folder");
-        let (folder, screen) = (place.path().join("bot"), place.path().join("screen"));
+        let folder = place.path().join("bot");
+        let screen = place.path().join("screen");
         fs::create_dir(&folder).expect("a folder");
         let screen = File::create(screen).expect("a file");
         let built = Path::new(env!("CARGO_BIN_EXE_apolo")).parent().expect("a folder").display();
@@ -112,7 +113,8 @@ impl Terminal {
     /// Returns what the commands have printed. The shell's own notes on its jobs are left out.
     async fn run(&mut self, commands: &str) -> String {
         self.typed += 1;
-        let (begin, end) = (format!("begin {}.", self.typed), format!("end {}.", self.typed));
+        let begin = format!("begin {}.", self.typed);
+        let end = format!("end {}.", self.typed);
         let mut input = self.shell.0.stdin.as_ref().expect("it is piped");
         writeln!(input, "echo {begin}\n{{ {commands}}} </dev/null\necho {end}").expect("it runs");
         let screen = || fs::read_to_string(self.place.path().join("screen")).expect("text");

@@ -87,7 +87,9 @@ impl Member {
         config.token = Token::parse("a.benchmark.token");
         config.total_shards = Some(ShardTotal::new(place.shards)?);
         let node = Node::start(Options::new(config, Arc::new(ClosureBot::default()))).await?;
-        let (id, ipc, kv) = (node.id(), node.ipc().clone(), node.kv().clone());
+        let id = node.id();
+        let ipc = node.ipc().clone();
+        let kv = node.kv().clone();
         let stamps = Stamps::default();
         let echoes = Arc::new(AtomicU64::new(0));
         let echoed = Arc::clone(&echoes);

@@ -53,7 +53,8 @@ impl Load {
         let began = Instant::now();
         let mut tasks = JoinSet::new();
         for nth in 0..self.concurrency {
-            let (requester, data) = (requester.clone(), Arc::clone(&data));
+            let requester = requester.clone();
+            let data = Arc::clone(&data);
             tasks.spawn(one_after_the_other(requester, nth, data, began + self.span));
         }
         let mut micros = Vec::new();

@@ -63,7 +63,8 @@ pub(super) async fn measure(report: &mut Report, rounds: u32) -> Result<(), Fail
 /// Reads for a turn, on a thread of its own. So it does not wait behind the storm's tasks, as Raft does not.
 pub(super) async fn probe(kv: Kv) -> Result<Took, Failure> {
     let reads = async move {
-        let (began, mut micros) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut micros = Vec::new();
         while began.elapsed() < TURN {
             sleep(PAUSE).await;
             let asked = Instant::now();

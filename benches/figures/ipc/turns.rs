@@ -60,7 +60,9 @@ impl Turns {
             for measure in [Measure::P50, Measure::P99, Measure::Rate] {
                 let ratios = self.ratios(one, other, measure);
                 if !ratios.is_empty() {
-                    let (what, one_name, other_name) = (measure.name(), one.name(), other.name());
+                    let what = measure.name();
+                    let one_name = one.name();
+                    let other_name = other.name();
                     let name = format!("{name}, {what} of {one_name} to {other_name}");
                     report.add(name, "ratio", goal(self.load, (one, other), measure), ratios);
                 }

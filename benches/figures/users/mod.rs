@@ -107,7 +107,8 @@ async fn suffer_all(setup: &mut Setup, begin: Instant, rounds: u32) -> Result<Ve
         let felt = suffer(setup, trouble).await?;
         let Felt { answered_percent, in_time_percent, lost_messages, repeated_handlers, silence } =
             felt;
-        let (name, kind) = (trouble.name(), setup.kind.name());
+        let name = trouble.name();
+        let kind = setup.kind.name();
         eprintln!(
             "  {name}, {kind}: {answered_percent:.1} % answered, {in_time_percent:.1} % within 3 s, {lost_messages} lost, {repeated_handlers} twice, silent for {silence:.1?}"
         );
@@ -118,9 +119,11 @@ async fn suffer_all(setup: &mut Setup, begin: Instant, rounds: u32) -> Result<Ve
 
 async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     let discord = setup.discord();
-    let (before, began) = (use_bot(&discord, USED_BEFORE).await?, UnixMillis::now());
+    let before = use_bot(&discord, USED_BEFORE).await?;
+    let began = UnixMillis::now();
     let (caused, sent) = tokio::join!(setup.cause(trouble), use_bot(&discord, WATCHED_FOR));
-    let (sent, ended) = (caused.and(sent)?, UnixMillis::now());
+    let sent = caused.and(sent)?;
+    let ended = UnixMillis::now();
     setup.mend(trouble).await?;
     // Earlier messages that are not handled by then will never be.
     is_served(setup).await?;
@@ -151,7 +154,8 @@ async fn use_bot(discord: &Simulator, time: Duration) -> Result<Sent, Failure> {
     let total = ShardTotal::new(SHARDS)?;
     let guilds: Vec<GuildId> =
         total.shards().flat_map(|shard| discord.guild_ids(shard, total)).collect();
-    let (mut sent, mut ticks) = (Sent::default(), interval(USE_EVERY));
+    let mut sent = Sent::default();
+    let mut ticks = interval(USE_EVERY);
     let command = json!({ "id": "77", "type": 1, "name": "ping" });
     // A step that is prime to the number of guilds visits all shards soon.
     let guilds = guilds.into_iter().cycle().step_by(997);
@@ -171,7 +175,8 @@ async fn use_bot(discord: &Simulator, time: Duration) -> Result<Sent, Failure> {
 
 /// Waits until the bot handles the messages of all shards, and the cluster could lose a node.
 async fn is_served(setup: &Setup) -> Result<(), Failure> {
-    let (discord, deadline) = (setup.discord(), Instant::now() + PATIENCE);
+    let discord = setup.discord();
+    let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
         let sent = use_bot(&discord, USED_BEFORE).await?;
         sleep(HANDLED_WITHIN).await;

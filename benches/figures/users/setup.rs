@@ -116,14 +116,16 @@ impl Setup {
             max_concurrency: 1,
             ..Options::default()
         };
-        let (discord, notes) = (Simulator::start(options).await?, NamedTempFile::new()?);
+        let discord = Simulator::start(options).await?;
+        let notes = NamedTempFile::new()?;
         discord.use_real_sizes();
         discord.inject(Fault::Withhold { events: ["INTERACTION_CREATE".to_owned()].into() })?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/users.mjs");
         let command = [find_node()?, script, notes.path().to_owned()];
         let command = command.map(|path| path.display().to_string()).to_vec();
         let runner = if kind == SetupKind::Alone {
-            let (discord, log) = (Arc::new(discord), NamedTempFile::new()?);
+            let discord = Arc::new(discord);
+            let log = NamedTempFile::new()?;
             let mut supervisor = Supervisor { discord, command, log, bot: None };
             supervisor.restart().await?;
             Runner::Supervisor(supervisor)

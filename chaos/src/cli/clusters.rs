@@ -206,7 +206,8 @@ impl Linear {
     }
 
     async fn run(&self) -> Result<ExitCode, ClusterError> {
-        let (bar, options) = (progress(self.histories as u64, "histories"), self.options()?);
+        let bar = progress(self.histories as u64, "histories");
+        let options = self.options()?;
         let told = |history| bar.set_position(history as u64);
         let report = linear(&options, told).await?;
         bar.finish_and_clear();
@@ -233,7 +234,8 @@ pub(super) async fn run(what: &Break) -> ExitCode {
 async fn broken(what: &Break) -> Result<ExitCode, ClusterError> {
     match what {
         Break::Kills { size, rounds } => {
-            let (bar, options) = (progress(*rounds as u64, "kills"), size.options()?);
+            let bar = progress(*rounds as u64, "kills");
+            let options = size.options()?;
             let told = |round| bar.set_position(round as u64);
             let report = cluster_kills(&options, *rounds, told).await?;
             bar.finish_and_clear();
@@ -241,8 +243,8 @@ async fn broken(what: &Break) -> Result<ExitCode, ClusterError> {
         }
         Break::Writes(arguments) => arguments.run().await,
         Break::Rolling { size, rounds } => {
-            let (bar, options) =
-                (progress((rounds * size.nodes) as u64, "restarts"), size.options()?);
+            let bar = progress((rounds * size.nodes) as u64, "restarts");
+            let options = size.options()?;
             let told = |restart| bar.set_position(restart as u64);
             let report = rolling_restart(&options, *rounds, told).await?;
             bar.finish_and_clear();
@@ -250,7 +252,8 @@ async fn broken(what: &Break) -> Result<ExitCode, ClusterError> {
         }
         Break::Upgrade { size, from } => replace(size, from.clone()).await,
         Break::Freeze { size, rounds, seconds } => {
-            let (bar, options) = (progress(*rounds as u64, "freezes"), size.options()?);
+            let bar = progress(*rounds as u64, "freezes");
+            let options = size.options()?;
             let told = |round| bar.set_position(round as u64);
             let report = freeze(&options, *rounds, Duration::from_secs(*seconds), told).await?;
             bar.finish_and_clear();
@@ -259,14 +262,7 @@ async fn broken(what: &Break) -> Result<ExitCode, ClusterError> {
         Break::Jobs { size, rounds } => add_jobs(size, *rounds).await,
         Break::Probes { size, rounds } => probe(size, *rounds).await,
         Break::Outage(arguments) => arguments.run().await,
-        Break::Partition { size } => {
-            let shapes: &[Shape] = if size.nodes < 5 { &Shape::OF_THREE } else { &Shape::OF_FIVE };
-            let (bar, options) = (progress(shapes.len() as u64, "partitions"), size.options()?);
-            let told = |cut| bar.set_position(cut as u64);
-            let report = partition(&options, shapes, CUT_FOR, told).await?;
-            bar.finish_and_clear();
-            Ok(print(&report, report.account.holds()))
-        }
+        Break::Partition { size } => cut_network(size).await,
         Break::Wipe { size, rounds } => {
             let report = wipe_one(&size.options()?, *rounds).await?;
             Ok(print(&report, report.account.holds()))
@@ -305,15 +301,26 @@ async fn replace(size: &Size, from: Option<PathBuf>) -> Result<ExitCode, Cluster
     Ok(print(&report, report.holds()))
 }
 
+async fn cut_network(size: &Size) -> Result<ExitCode, ClusterError> {
+    let shapes: &[Shape] = if size.nodes < 5 { &Shape::OF_THREE } else { &Shape::OF_FIVE };
+    let bar = progress(shapes.len() as u64, "partitions");
+    let told = |cut| bar.set_position(cut as u64);
+    let report = partition(&size.options()?, shapes, CUT_FOR, told).await?;
+    bar.finish_and_clear();
+    Ok(print(&report, report.account.holds()))
+}
+
 async fn add_jobs(size: &Size, rounds: usize) -> Result<ExitCode, ClusterError> {
-    let (bar, options) = (progress(rounds as u64, "faults"), size.options()?);
+    let bar = progress(rounds as u64, "faults");
+    let options = size.options()?;
     let report = jobs(&options, rounds, |round| bar.set_position(round as u64)).await?;
     bar.finish_and_clear();
     Ok(print(&report, report.holds()))
 }
 
 async fn probe(size: &Size, rounds: usize) -> Result<ExitCode, ClusterError> {
-    let (bar, options) = (progress(rounds as u64, "rounds"), size.options()?);
+    let bar = progress(rounds as u64, "rounds");
+    let options = size.options()?;
     let report = probes(&options, rounds, |round| bar.set_position(round as u64)).await?;
     bar.finish_and_clear();
     Ok(print(&report, report.account.holds()))

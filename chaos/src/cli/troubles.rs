@@ -56,7 +56,8 @@ pub(super) async fn run_one(trial: &str) -> Result<(), Box<dyn Error>> {
 }
 
 async fn print_table(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
-    let (program, trials) = (&env::current_exe()?, arguments.trials()?);
+    let program = &env::current_exe()?;
+    let trials = arguments.trials()?;
     available()?;
     println!("{}", heading());
     let mut outcomes = Vec::new();

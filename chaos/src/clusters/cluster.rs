@@ -142,7 +142,8 @@ impl Cluster {
     ) -> Result<Self, ClusterError> {
         let total = ShardTotal::new(options.shards).map_err(io::Error::other)?;
         let nodes = Nodes::prepare(&options.program, simulator, total, options.nodes)?;
-        let (simulator, lives) = (Arc::clone(&nodes.discord), vec![Vec::new(); options.nodes]);
+        let simulator = Arc::clone(&nodes.discord);
+        let lives = vec![Vec::new(); options.nodes];
         Ok(Self { nodes, simulator, shards: options.shards as usize, lives, jobs: None })
     }
 
@@ -253,7 +254,8 @@ impl Cluster {
     /// Watches the shards for `span`, and then until all run. Returns the time from now to the last moment at which one
     /// did not.
     pub(super) async fn watch(&self, what: &str, span: Duration) -> Result<Duration, ClusterError> {
-        let (began, mut down) = (Instant::now(), Duration::ZERO);
+        let began = Instant::now();
+        let mut down = Duration::ZERO;
         while began.elapsed() < span + WELL_WITHIN {
             if !self.runs_all_shards().await {
                 down = began.elapsed();
@@ -285,7 +287,8 @@ impl Cluster {
     /// Stops the events, waits for the last ones, and compares what the bots have recorded with what the simulator
     /// knows.
     pub(super) async fn account(self) -> Account {
-        let (all, living) = (self.nodes.http_addresses(), self.nodes.running());
+        let all = self.nodes.http_addresses();
+        let living = self.nodes.running();
         let living: Vec<_> = living.map(|nth| all[nth]).collect();
         settle(&self.simulator, self.shards, || self.lives(), &living).await
     }

@@ -61,7 +61,9 @@ pub async fn freeze(
     told: impl Fn(usize),
 ) -> Result<FreezeReport, ClusterError> {
     let cluster = Cluster::start(options).await?;
-    let (mut late_events, mut late_bytes, mut taken_over) = (0, 0, Vec::new());
+    let mut late_events = 0;
+    let mut late_bytes = 0;
+    let mut taken_over = Vec::new();
     for round in 0..freezes {
         sleep(LOAD).await;
         let view = cluster.whole("all nodes are back", WELL_WITHIN).await?;

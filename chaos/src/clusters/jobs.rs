@@ -202,9 +202,12 @@ impl Test {
 
     async fn counters(&self) -> io::Result<BTreeMap<u64, i64>> {
         let mut connection = Connection::open(self.cluster.nodes.http_addresses()[0]).await?;
-        let (mut found, mut after) = (BTreeMap::new(), None);
+        let mut found = BTreeMap::new();
+        let mut after = None;
         loop {
-            let (prefix, most, local) = (String::new(), PAGE, false);
+            let prefix = String::new();
+            let most = PAGE;
+            let local = false;
             let ask = KvAsk::List { prefix, after, most, local };
             let request = KvRequest { namespace: COUNTERS.to_owned(), ask };
             let (_, body) = connection.ask(&request).await?;

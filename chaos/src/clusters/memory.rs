@@ -139,7 +139,8 @@ pub async fn restore_old_copy(options: &ClusterOptions) -> Result<MemoryReport, 
     let follows = view.nodes.iter().find(|row| row.role != RaftRole::Leader);
     let nth = follows.and_then(|row| cluster.nodes.index_of(&row.name)).unwrap_or(0);
     cluster.nodes.kill(nth);
-    let (data, copy) = (cluster.nodes.data_dirs[nth].clone(), cluster.nodes.file(nth, "copy"));
+    let data = cluster.nodes.data_dirs[nth].clone();
+    let copy = cluster.nodes.file(nth, "copy");
     if !Command::new("cp").arg("-a").args([&data, &copy]).status()?.success() {
         return Err(io::Error::other("failed to copy a data directory").into());
     }

@@ -46,10 +46,13 @@ pub async fn probes(
 ) -> Result<ProbesReport, ClusterError> {
     let mut cluster = Cluster::start(options).await?;
     let addresses = cluster.nodes.http_addresses();
-    let (mut quorum_lost, mut stopping) = (Vec::new(), Vec::new());
-    let (mut well, mut started) = (Vec::new(), Vec::new());
+    let mut quorum_lost = Vec::new();
+    let mut stopping = Vec::new();
+    let mut well = Vec::new();
+    let mut started = Vec::new();
     for round in 0..rounds {
-        let (first, others) = (round % 3, [(round + 1) % 3, (round + 2) % 3]);
+        let first = round % 3;
+        let others = [(round + 1) % 3, (round + 2) % 3];
         sleep(LOAD).await;
         for other in others {
             cluster.nodes.kill(other);
@@ -72,8 +75,10 @@ pub async fn probes(
     }
     let account = cluster.account().await;
     let spans = |spans: Vec<Duration>| spans.into_iter().collect();
-    let (quorum_lost, stopping) = (spans(quorum_lost), spans(stopping));
-    let (well, started) = (spans(well), spans(started));
+    let quorum_lost = spans(quorum_lost);
+    let stopping = spans(stopping);
+    let well = spans(well);
+    let started = spans(started);
     Ok(ProbesReport { account, quorum_lost, stopping, well, started, rounds })
 }
 

@@ -78,7 +78,8 @@ pub async fn storm(
     let half = HalfProcessor::hold(process)?;
     fs::write(cluster.storm_of(storms), "")?;
     let began = Instant::now();
-    let (mut behind_elsewhere, mut behind_there) = (0, 0);
+    let mut behind_elsewhere = 0;
+    let mut behind_there = 0;
     while began.elapsed() < lasting {
         sleep(LOOK_EVERY).await;
         let truth = cluster.simulator.truth();
@@ -94,7 +95,8 @@ pub async fn storm(
     fs::remove_file(file)?;
     drop(half);
     let mut counts = told.split_whitespace().filter_map(|count| count.parse().ok());
-    let (answered, failed) = (counts.next().unwrap_or(0), counts.next().unwrap_or(0));
+    let answered = counts.next().unwrap_or(0);
+    let failed = counts.next().unwrap_or(0);
     Ok(StormReport {
         account: cluster.account().await,
         answered,

@@ -212,7 +212,8 @@ impl fmt::Display for UpgradeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "nodes              {}, {} shards", self.nodes, self.account.shards)?;
         if let Some((old, after)) = self.raised {
-            let (new, seconds) = (Format::MAX, after.as_secs_f64());
+            let new = Format::MAX;
+            let seconds = after.as_secs_f64();
             writeln!(
                 f,
                 "new format         from {old} to {new}, {seconds:.1} s after the last one's turn"

@@ -43,7 +43,8 @@ pub fn rounds(options: &RoundOptions, mut progress: impl FnMut(u64)) -> Result<R
     let mut acknowledged = Acknowledged::default();
     let mut life = 0;
     for round in 1..=options.rounds {
-        let (moment, loss) = (Moment::draw(&mut random), draw_loss(&mut random));
+        let moment = Moment::draw(&mut random);
+        let loss = draw_loss(&mut random);
         let directory = volume.path().join(format!("life-{life}"));
         let writer =
             Writer::spawn(&options.program, options.subject, &directory, None, acknowledged)?;

@@ -45,7 +45,8 @@ pub fn sweep(
     let operations = Point::run(options, None)?.1;
     let step = operations.div_ceil(options.points_max.max(1)).max(1);
     let points: Vec<u64> = (1..=operations).step_by(usize::try_from(step).unwrap_or(1)).collect();
-    let (next, done) = (AtomicU64::new(0), AtomicU64::new(0));
+    let next = AtomicU64::new(0);
+    let done = AtomicU64::new(0);
     let worker = || -> Result<Report, ChildError> {
         let mut report = Report::default();
         while let Some(&operation) =

@@ -65,7 +65,8 @@ impl<W: Write> Writer<'_, W> {
 
     /// Saves a vote, if it is time for this, and appends a batch of entries up to `end`.
     fn append(&mut self, end: u64) -> Result<(), String> {
-        let (term, first) = (self.last.next_term(), self.last.serial + 1);
+        let term = self.last.next_term();
+        let first = self.last.serial + 1;
         if entry::vote(first) > self.vote {
             self.vote = entry::vote(first);
             self.journal.vote(self.vote)?;

@@ -80,7 +80,8 @@ impl Load {
         // No two clients of any process have the same numbers.
         let process = u64::from(std::process::id()) * 1_000_000 + now_ms() / 1_000 % 1_000_000;
         for client in 0..CLIENTS {
-            let (load, queue) = (self.clone(), jobs.queue(QUEUE));
+            let load = self.clone();
+            let queue = jobs.queue(QUEUE);
             tokio::spawn(async move {
                 for nth in 0..u64::MAX {
                     while !load.while_exists.exists() {

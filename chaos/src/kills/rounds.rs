@@ -83,9 +83,11 @@ pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillRepo
         ClusterOptions { program: options.program.clone(), nodes: 1, shards, guilds, event_rate };
     let mut cluster = Cluster::prepare_on(&one, Simulator::start(simulated(options)).await?)?;
     let mut rng = StdRng::seed_from_u64(options.seed);
-    let (mut starts_ms, mut resumed_in) = (Vec::new(), Vec::new());
+    let mut starts_ms = Vec::new();
+    let mut resumed_in = Vec::new();
     for round in 0..=options.rounds {
-        let (started, began_ms) = (Instant::now(), cluster.simulator.truth().at_ms);
+        let started = Instant::now();
+        let began_ms = cluster.simulator.truth().at_ms;
         cluster.run(0)?;
         starts_ms.push(began_ms);
         let what = format!("the shards are up in round {round}");
@@ -158,7 +160,8 @@ fn last_handled(records: &[Record], wanted: u32) -> Option<u64> {
 
 /// The most events of one session that the current process has yet to handle.
 fn behind(cluster: &Cluster) -> u64 {
-    let (truth, records) = (cluster.simulator.truth(), cluster.last_life(0));
+    let truth = cluster.simulator.truth();
+    let records = cluster.last_life(0);
     let open = truth.sessions.iter().filter(|session| session.end.is_none());
     let each = open.map(|session| {
         session.last.saturating_sub(last_handled(&records, session.shard).unwrap_or(0))
@@ -170,7 +173,9 @@ fn behind(cluster: &Cluster) -> u64 {
 fn refused_resumes(cluster: &Cluster) -> String {
     let records: Vec<_> = cluster.lives().into_iter().flat_map(|life| life.records).collect();
     let refused = cluster.simulator.truth().resumes.into_iter().filter_map(|resume| {
-        let (why, shard, from) = (resume.outcome.err()?, resume.shard?, resume.from);
+        let why = resume.outcome.err()?;
+        let shard = resume.shard?;
+        let from = resume.from;
         let handled = last_handled(&records, shard).unwrap_or(0);
         Some(format!("shard {shard} had handled {handled} and resumed from {from}, but {why}"))
     });
@@ -250,7 +255,8 @@ impl fmt::Display for KillReport {
         writeln!(f, "twice, too early   {below_checkpoint}")?;
         writeln!(f, "identifies         {} for {} shards", self.identifies, self.shards)?;
         writeln!(f, "resumes            {} accepted, {} refused", self.resumes.0, self.resumes.1)?;
-        let (p50, p99) = (self.percentile(50), self.percentile(99));
+        let p50 = self.percentile(50);
+        let p99 = self.percentile(99);
         let max = self.slowest();
         writeln!(
             f,

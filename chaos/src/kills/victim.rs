@@ -97,22 +97,27 @@ impl Bot for Witness {
     async fn event(&self, context: Context, event: Event) -> HandlerResult {
         if let Some(file) = &self.storm {
             self.storms.call_once(|| {
-                let (ipc, shards) = (context.ipc().clone(), context.total().get());
+                let ipc = context.ipc().clone();
+                let shards = context.total().get();
                 tokio::spawn(storm::watch(ipc, shards, file.clone()));
             });
         }
-        let (shard, session) = (context.shard().0, context.session().0);
+        let shard = context.shard().0;
+        let session = context.session().0;
         if let Some(DispatchEvent::Ready(ready)) = event.typed() {
             self.write(&Record::Session { shard, session, id: ready.session_id.clone() })?;
         }
-        let (sequence, redelivered) = (context.sequence().0, context.redelivered());
+        let sequence = context.sequence().0;
+        let redelivered = context.redelivered();
         self.write(&Record::Event { shard, session, sequence, redelivered })?;
         Ok(())
     }
 
     async fn notice(&self, context: Context, notice: Notice) {
         if let Notice::SessionLost(range) = notice {
-            let (shard, session, after) = (context.shard().0, range.session.0, range.after.0);
+            let shard = context.shard().0;
+            let session = range.session.0;
+            let after = range.after.0;
             let _ = self.write(&Record::Lost { shard, session, after });
         }
     }

@@ -91,7 +91,8 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self, deadline: Instant) -> Found {
-        let (mut answered, mut steps) = (0, 0_u64);
+        let mut answered = 0;
+        let mut steps = 0_u64;
         let mut open = self.next();
         while answered < self.answered {
             steps += 1;
@@ -134,7 +135,8 @@ impl<'a> Search<'a> {
     /// return, because each of them must be included. Operations that may never have happened are only tried if nothing
     /// else fits.
     fn next(&self) -> Vec<usize> {
-        let (mut next, mut first_return) = (Vec::new(), u64::MAX);
+        let mut next = Vec::new();
+        let mut first_return = u64::MAX;
         for (nth, operation) in self.operations.iter().enumerate().skip(self.done.leading()) {
             if operation.called_ns > first_return {
                 break;
@@ -153,7 +155,8 @@ impl<'a> Search<'a> {
     fn keep(&mut self, answered: usize) {
         if self.deepest.as_ref().is_none_or(|deepest| answered > deepest.answered) {
             let order = self.path.iter().map(|step| step.chosen).collect();
-            let (key, stuck) = (self.key.clone(), self.next());
+            let key = self.key.clone();
+            let stuck = self.next();
             self.deepest = Some(Deepest { answered, order, key, stuck });
         }
     }

@@ -95,7 +95,8 @@ impl Cluster {
     pub(crate) fn impair(&mut self, effects: BTreeSet<Effect>) {
         for machine in &mut self.machines {
             let has = |effect: fn(usize) -> Effect| effects.contains(&effect(machine.number));
-            let (is_frozen, is_slow) = (has(Effect::Frozen), has(Effect::SlowDisk));
+            let is_frozen = has(Effect::Frozen);
+            let is_slow = has(Effect::SlowDisk);
             let is_stalled = has(Effect::StalledDisk);
             let stalled = (has(Effect::StalledCore), has(Effect::StalledBot));
             (machine.is_core_stalled, machine.is_bot_stalled) = stalled;
@@ -124,8 +125,10 @@ impl Cluster {
                     outages.insert(machine, outage);
                 }
                 Effect::Links { round_trip, loss_percent } => {
-                    let (way, loss) = (round_trip / 2, f64::from(loss_percent) / 100.0);
-                    let (delay, jitter) = (way * 9 / 10, way / 10);
+                    let way = round_trip / 2;
+                    let loss = f64::from(loss_percent) / 100.0;
+                    let delay = way * 9 / 10;
+                    let jitter = way / 10;
                     self.network.set_conditions_everywhere(NetworkConditions {
                         delay,
                         jitter,

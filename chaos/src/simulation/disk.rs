@@ -44,7 +44,8 @@ impl fmt::Debug for Disk {
 
 impl Disk {
     pub(crate) fn new(world: &'static World, machine: usize) -> Self {
-        let (durable, waiting) = (MemoryStore::default(), VecDeque::new());
+        let durable = MemoryStore::default();
+        let waiting = VecDeque::new();
         Self {
             world,
             machine,

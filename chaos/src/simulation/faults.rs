@@ -191,7 +191,8 @@ pub(crate) struct Faults {
 
 impl Faults {
     pub(crate) fn new(world: &'static World) -> Self {
-        let (lasting, zero) = (Vec::new(), Duration::ZERO);
+        let lasting = Vec::new();
+        let zero = Duration::ZERO;
         Self {
             world,
             lasting,
@@ -456,7 +457,8 @@ impl Faults {
 
     /// Whether all nodes run and are members, and enough of them vote.
     fn is_whole(&self, cluster: &Cluster, state: &State) -> bool {
-        let (plan, nodes) = (&self.world.plan, self.world.nodes.lock());
+        let plan = &self.world.plan;
+        let nodes = self.world.nodes.lock();
         let ids: Vec<_> = nodes.values().map(|node| node.probe.raft.id()).collect();
         let agree = nodes.values().all(|node| {
             let members = node.probe.raft.members().borrow().clone();

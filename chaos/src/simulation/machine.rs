@@ -124,14 +124,16 @@ impl Machine {
             .and_then(|()| fs::write(config.data_dir.join("identity"), ""))
             .expect("the run's folder can be written");
         let process = self.inside(|| {
-            let (core, bot) = (Thread::new(false), Thread::new(true));
+            let core = Thread::new(false);
+            let bot = Thread::new(true);
             let host = Arc::new(SimulatedHost {
                 core: core.handle().clone(),
                 disk: Arc::clone(&self.disk),
                 network: self.network.clone(),
                 lease: Shared::default(),
             });
-            let (stop, ended) = (CancellationToken::new(), CancellationToken::new());
+            let stop = CancellationToken::new();
+            let ended = CancellationToken::new();
             let signals = (stop.clone(), ended.clone());
             let main = run_node(self.world, self.number, config, Arc::clone(&host), signals);
             Process { main: bot.handle().spawn(main), core, bot, host, stop, ended }
@@ -290,7 +292,8 @@ impl Machine {
     }
 
     fn config(&self) -> Config {
-        let (plan, any_port) = (&self.world.plan, SocketAddr::from(([127, 0, 0, 1], 0)));
+        let plan = &self.world.plan;
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let flags = plan.settings().into_iter();
         let flags = flags.chain(
             self.world.code.lock()[self.number].release.map(|release| ("bot-release", release)),

@@ -115,7 +115,8 @@ pub(crate) fn has_failed() -> bool {
 impl Record {
     /// `details` are not in the digest, because they name the real ports and folders that a node has.
     fn add(&mut self, text: &str, details: &str, is_in_digest: bool) {
-        let (now, machine) = (now(), running_machine());
+        let now = now();
+        let machine = running_machine();
         if is_in_digest {
             (now, machine, text).hash(&mut self.digest);
         }

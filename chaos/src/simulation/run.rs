@@ -69,7 +69,8 @@ pub(crate) fn run(seed: u64, choices: Choices, trace: Option<&Path>) -> io::Resu
     metrics::set_global_recorder(DropCounter).map_err(io::Error::other)?;
     // The copies of guilds are real files, which need no disk.
     let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
-    let (path, (running, ended)) = (folder.path().to_owned(), mpsc::channel::<()>());
+    let path = folder.path().to_owned();
+    let (running, ended) = mpsc::channel::<()>();
     thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         system::begin(seed);
         match choices.scenario.or_else(|| scenarios::draw(choices)) {
@@ -109,7 +110,8 @@ impl Run {
             let total = u64::from(bot_shards);
             (0..total).for_each(|index| fleet::deploy(world, [index, total], Duration::ZERO));
         }
-        let (cluster, faults) = (Cluster::new(world, folder), Faults::new(world));
+        let cluster = Cluster::new(world, folder);
+        let faults = Faults::new(world);
         let states = States::default();
         let run = Box::leak(Box::new(Self { world, cluster, faults, states, broken: None }));
         run.form();
@@ -176,7 +178,8 @@ impl Run {
             return;
         }
 
-        let (service, span) = (Service::watch(self.world, trouble), trouble.span());
+        let service = Service::watch(self.world, trouble);
+        let span = trouble.span();
         let effects = trouble.strike(self.world, &mut self.cluster);
         record::count(trouble.name());
         record::tell(&format!("{}, for {span:?}: {effects:?}", trouble.name()));
@@ -201,7 +204,8 @@ impl Run {
 
     /// Lets time pass, until the end of `span` or a failure.
     pub(crate) fn pass(&mut self, span: Duration) {
-        let (until, step_max_ms) = (now() + span, self.world.plan.step_max.as_millis() as u64);
+        let until = now() + span;
+        let step_max_ms = self.world.plan.step_max.as_millis() as u64;
         while now() < until && !record::has_failed() {
             system::advance(millis(1, step_max_ms));
             self.faults.act(&mut self.cluster, &self.states.newest);
@@ -270,10 +274,12 @@ impl Run {
     }
 
     pub(crate) fn connection_problem(&self) -> Option<String> {
-        let (discord, shards) = (self.world.discord.lock(), self.states.newest.shards());
+        let discord = self.world.discord.lock();
+        let shards = self.states.newest.shards();
         let connected =
             shards.values().filter_map(session_of).filter(|session| discord.is_connected(*session));
-        let (connected, all) = (connected.count(), self.world.plan.shards as usize);
+        let connected = connected.count();
+        let all = self.world.plan.shards as usize;
         (connected < all).then(|| format!("{connected} of {all} shards are connected"))
     }
 
@@ -294,7 +300,8 @@ impl Run {
 
     /// Whether a process gets an event also depends on its library's timers, so only the connection is checked for it.
     fn shard_problem(&self, events: &[(usize, u64)]) -> Option<String> {
-        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let discord = self.world.discord.lock();
+        let ledger = self.world.events.lock();
         let is_rust = matches!(self.world.plan.bot, BotKind::Rust { .. });
         let mut alive = events.iter().filter(|(session, _)| !discord.sessions[*session].has_ended);
         let (session, _) = alive.find(|(session, event)| {
@@ -304,7 +311,8 @@ impl Run {
     }
 
     fn settling_problem(&self) -> Option<Problem> {
-        let (world, state) = (self.world, &self.states.newest);
+        let world = self.world;
+        let state = &self.states.newest;
         let lacks_reads =
             world.plan.loads.contains(&Load::Keys) && !world.keys.lock().has_last_reads;
         let of = |condition| move |why| (condition, why);
@@ -317,8 +325,10 @@ impl Run {
 
     /// Every shard must have a session. The events of a session that Discord has ended may be lost.
     pub(crate) fn event_problem(&self) -> Option<String> {
-        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
-        let (mut missing, mut omitted) = (Vec::new(), 0);
+        let discord = self.world.discord.lock();
+        let ledger = self.world.events.lock();
+        let mut missing = Vec::new();
+        let mut omitted = 0;
         for (id, shard) in self.states.newest.shards() {
             let Some(session) = session_of(shard).filter(|session| discord.is_connected(*session))
             else {
@@ -352,7 +362,8 @@ impl Run {
         if matches!(self.world.plan.bot, BotKind::Rust { wants_guilds: false }) {
             return None;
         }
-        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let discord = self.world.discord.lock();
+        let ledger = self.world.events.lock();
         let owner = |guild: GuildId| {
             let shards = self.states.newest.shards();
             let shard = shards.get(&shard_of(guild, shards.len()))?;

@@ -41,7 +41,9 @@ pub(crate) fn run(seeds: Range<u64>, arguments: &Arguments) -> io::Result<bool> 
     let progress = ProgressBar::new((seeds.end - seeds.start).saturating_mul(all.len() as u64))
         .with_style(style.map_err(io::Error::other)?);
     let seeds = seeds.flat_map(|seed| all.iter().map(move |choices| (seed, *choices)));
-    let (began, seeds, totals) = (Instant::now(), Shared::new(seeds), Shared::<Totals>::default());
+    let began = Instant::now();
+    let seeds = Shared::new(seeds);
+    let totals = Shared::<Totals>::default();
     let work = || -> io::Result<()> {
         loop {
             let may_go_on = arguments.keep_going || totals.lock().failures.is_empty();
@@ -145,9 +147,11 @@ impl Totals {
                 never.extend((count == 0 && is_required).then_some(name));
             }
         }
-        let (seeds, failed, simulated) =
-            (self.seeds, self.failures.len(), self.simulated.as_secs_f64());
-        let (hours, speed) = (simulated / 3_600.0, simulated / processor_seconds()?);
+        let seeds = self.seeds;
+        let failed = self.failures.len();
+        let simulated = self.simulated.as_secs_f64();
+        let hours = simulated / 3_600.0;
+        let speed = simulated / processor_seconds()?;
         writeln!(
             out,
             "\n{seeds} seeds, {failed} failed: {hours:.1} simulated hours in {took:.0?}"

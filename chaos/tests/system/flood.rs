@@ -43,7 +43,8 @@ async fn a_flood_of_jobs_costs_no_lease_no_election_and_no_lock() {
     }
     let before = nodes[2].state();
 
-    let (began, mut added) = (Instant::now(), 0_usize);
+    let began = Instant::now();
+    let mut added = 0_usize;
     while began.elapsed() < FLOOD_FOR {
         // One round of jobs is added while the one before it runs, so the queue never fills up.
         let earlier = added;

@@ -33,9 +33,11 @@ async fn a_failover_on_slow_disks_loses_the_session_and_messages_of_a_busy_shard
         return skips::skip(reason);
     }
     let program = Path::new(env!("CARGO_BIN_EXE_apolo-chaos"));
-    let (trouble, apolo) = (Trouble::SlowSyncsKill, program.with_file_name("apolo"));
+    let trouble = Trouble::SlowSyncsKill;
+    let apolo = program.with_file_name("apolo");
     // At this rate, Discord keeps a shard's events for 3.5 s. That is enough for a failover on fast disks.
-    let (rate, lasts) = (3_000, trouble.lasts(None));
+    let rate = 3_000;
+    let lasts = trouble.lasts(None);
     let trial = Trial { trouble, rate, lasts, apolo, older: None, logs: None };
 
     let outcome = trial.run_isolated(program).await.unwrap();

@@ -55,7 +55,8 @@ impl Ledger {
 
 /// Whether the event has not been handled yet. This is noted in the transaction that handles it.
 async fn is_new(transaction: &Transaction<'_>, context: &Context) -> Result<bool, PoolError> {
-    let (cluster, shard) = (context.cluster().0, context.shard().0.cast_signed());
+    let cluster = context.cluster().0;
+    let shard = context.shard().0.cast_signed();
     let session = context.session().0.cast_signed();
     let sequence = context.sequence().0.cast_signed();
     if sequence % 1_000 == 0 {

@@ -106,8 +106,8 @@ const BOT_SHARDS: &[&str] = &[
 const WAITING: &[&str] = &[">waits for", "process", "library", "entry node", "why"];
 
 fn copy(row: &CopyRow) -> Vec<String> {
-    let (usage, dash) =
-        (row.usage.as_ref(), |text: Option<String>| text.unwrap_or_else(|| "-".to_owned()));
+    let usage = row.usage.as_ref();
+    let dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let status = if row.stopped {
         "stopped"
     } else if row.silent {

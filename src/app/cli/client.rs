@@ -279,7 +279,8 @@ impl ApiClient {
     ) -> Result<(T, HeaderMap), CommandFailure> {
         let request = self.request(method, path, body);
         let response = request.send().await.map_err(|error| self.unreached(&error))?;
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let body = self.read(response, BODY_BYTES_MAX, |_| {}).await?;
         if !status.is_success() {
             return Err(self.refused(status, &body));

@@ -42,7 +42,8 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = arguments.flags.client()?;
     let mut seen = arguments.since;
-    let (mut silent, mut answered) = (false, false);
+    let mut silent = false;
+    let mut answered = false;
     loop {
         match client.events(seen).await {
             Ok(Events { entries, forgotten }) => {

@@ -63,7 +63,8 @@ fn with_grouped_flags(command: clap::Command) -> clap::Command {
 
 pub(super) fn with_groups(command: clap::Command) -> clap::Command {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut rest: Vec<_> =
         command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
@@ -77,7 +78,8 @@ pub(super) fn with_groups(command: clap::Command) -> clap::Command {
         group.sort_by_key(place);
         let _ = writeln!(text, "\n{header}{title}:{header:#}");
         for member in group {
-            let (name, about) = (member.get_name(), member.get_about().unwrap_or_default());
+            let name = member.get_name();
+            let about = member.get_about().unwrap_or_default();
             let _ = writeln!(text, "  {literal}{name:<15}{literal:#}  {about}");
         }
     }

@@ -73,12 +73,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let cut = logs.lines.len().saturating_sub(tail.unwrap_or(usize::MAX));
     logs.notes.extend(hidden_crash(&logs.lines, cut, UnixMillis::now()));
     logs.lines.drain(..cut);
-    let (mut noted, mut numbers) = (Vec::new(), BTreeMap::new());
+    let mut noted = Vec::new();
+    let mut numbers = BTreeMap::new();
     loop {
         for line in &logs.lines {
             let last = numbers.insert(source(line), line.number).unwrap_or(line.number);
             if line.number > last + 1 {
-                let (count, source) = (line.number - last - 1, source(line));
+                let count = line.number - last - 1;
+                let source = source(line);
                 warn(&format!(
                     "{count} lines of {source} are left out, because they came too fast"
                 ));
@@ -169,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_line_names_its_process_and_cannot_control_the_terminal() {
-        let (node, text) = ("node-1".to_owned(), "\tat x\r\x1b]0;".to_owned());
+        let node = "node-1".to_owned();
+        let text = "\tat x\r\x1b]0;".to_owned();
         let line = LogLine { node, bot_shard: Some(2), pid: 47, text, ..LogLine::default() };
 
         assert_eq!(shown(&line, false), "node-1/2[47] \tat x\\r\\u{1b}]0;");

@@ -116,7 +116,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 /// Waits until the shards of the plan deliver.
 async fn follow(client: &ApiClient, plan: &ReshardPlan) -> Result<(), CommandFailure> {
     let style = ProgressStyle::with_template("{bar:30} {wide_msg}").expect("a constant template");
-    let (bar, mut told) = (ProgressBar::new(plan.to.into()).with_style(style), None);
+    let bar = ProgressBar::new(plan.to.into()).with_style(style);
+    let mut told = None;
     loop {
         let view = patiently(async || view(client).await).await?;
         let is_live = Some(view.set) == plan.set;
@@ -187,14 +188,16 @@ pub(super) fn confirm() -> Result<(), CommandFailure> {
     if !io::stdin().is_terminal() {
         return Err(CommandFailure::usage("there is no terminal to ask on").help("Add --yes."));
     }
-    let (mut answer, mut terminal) = (String::new(), io::stderr());
+    let mut answer = String::new();
+    let mut terminal = io::stderr();
     let asked = write!(terminal, "Go on? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
     let is_yes = asked.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
     if is_yes { Ok(()) } else { Err(CommandFailure::failed("nothing was changed")) }
 }
 
 fn describe(view: &ReshardView) -> String {
-    let (fullest, most) = (view.fullest, thousands(DISCORD_GUILDS_PER_SHARD_MAX));
+    let fullest = view.fullest;
+    let most = thousands(DISCORD_GUILDS_PER_SHARD_MAX);
     let mut text = format!("shards       {}\n", view.total);
     let _ = writeln!(
         text,

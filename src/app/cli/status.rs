@@ -142,7 +142,9 @@ fn coloured(line: &str) -> String {
 
 /// The short form: the causes, the bot and the nodes.
 fn summarise(view: &StatusView, columns: usize) -> String {
-    let (causes, gateway, mut text) = (causes(view), view.gateway.as_ref(), String::new());
+    let causes = causes(view);
+    let gateway = view.gateway.as_ref();
+    let mut text = String::new();
     let is_well = causes.first().is_none_or(|cause| cause.level == HealthStatus::Healthy);
     if is_well {
         text.push_str(&verdict(view));
@@ -183,7 +185,8 @@ fn lines_of(word: &str, cause: &Cause) -> impl Iterator<Item = String> {
 
 /// Breaks a line between words, and indents the rest.
 fn wrapped(line: &str, columns: usize) -> String {
-    let (mut text, mut used) = (String::new(), 0);
+    let mut text = String::new();
+    let mut used = 0;
     for word in line.split_inclusive(' ') {
         if used > 2 && used + word.trim_end().chars().count() > columns {
             text = format!("{}\n  ", text.trim_end());
@@ -198,7 +201,8 @@ fn wrapped(line: &str, columns: usize) -> String {
 /// The long form.
 fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
     let mut text = String::new();
-    let (node, gateway) = (&view.node, view.gateway.as_ref());
+    let node = &view.node;
+    let gateway = view.gateway.as_ref();
     let up = uptime(node.uptime_ms);
     let build = build(&node.version, node.commit.as_deref());
     let _ = writeln!(text, "{} ({}), apolo {build}, up {up}", node.name, node.id);
@@ -244,7 +248,8 @@ fn describe(view: &StatusView, verbose: bool, now: UnixMillis) -> String {
         );
     }
     if view.kept.bytes > 0 {
-        let (bytes, limit) = (thousands(view.kept.bytes), thousands(view.kept.limit));
+        let bytes = thousands(view.kept.bytes);
+        let limit = thousands(view.kept.limit);
         let _ = writeln!(text, "key-value data: {bytes} of {limit} bytes");
     }
     let mut tables = gateway.map(bot_shards::tables).unwrap_or_default();
@@ -302,8 +307,8 @@ fn commands(view: &StatusView) -> String {
         return "commands: not shown, because the last minute says little about the present\n"
             .to_owned();
     }
-    let (in_time, received) =
-        (thousands(commands.in_time.into()), thousands(commands.received.into()));
+    let in_time = thousands(commands.in_time.into());
+    let received = thousands(commands.received.into());
     let mut text = format!(
         "commands: {share} answered in time, {in_time} of {received} counted in the last minute\n"
     );

@@ -96,7 +96,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 /// Creates a token. The secret is created and printed here. The node only gets its salted hash.
 async fn create(Create { ttl, name, flags }: Create) -> Result<(), CommandFailure> {
     let client = ApiClient::new(&configure(flags)?)?;
-    let (id, secret) = (TokenId(rand::random()), JoinSecret::create());
+    let id = TokenId(rand::random());
+    let secret = JoinSecret::create();
     let salt = rand::random();
     let lifetime_ms = whole_millis(ttl);
     let hash = secret.salted(&salt);

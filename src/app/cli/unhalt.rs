@@ -43,7 +43,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         match client.unhalt().await {
             Err(failure) if failure.again() == Again::Soon && Instant::now() < until => {
                 if !std::mem::replace(&mut told, true) {
-                    let (why, seconds) = (failure.message(), WITHIN.as_secs());
+                    let why = failure.message();
+                    let seconds = WITHIN.as_secs();
                     warn(&format!("{why}; waiting up to {seconds} s for a leader"));
                 }
                 sleep(RETRY).await;

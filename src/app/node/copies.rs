@@ -47,7 +47,8 @@ pub(crate) struct CopyHost {
 
 impl CopyHost {
     pub(crate) fn of(node: &Node) -> Self {
-        let (raft, lease) = (node.member.raft.clone(), node.member.lease.clone());
+        let raft = node.member.raft.clone();
+        let lease = node.member.lease.clone();
         Self { latest: raft.states(), raft, boot: node.member.boot, lease }
     }
 
@@ -333,7 +334,8 @@ fn has_only_stopping_copies(raft: &RaftHandle) -> bool {
 /// which events they have handled.
 pub(super) async fn end_remaining(raft: &RaftHandle, deploys: &OwnDeploys) {
     let latest = || raft.cluster_states().borrow().clone();
-    let (first, me) = (latest(), raft.id());
+    let first = latest();
+    let me = raft.id();
     let must_end = can_move(&first, me) || first.is_home(me);
     let own = first.copies().placed.iter().filter(|(_, copy)| copy.node == me && must_end);
     let mut own: Vec<CopyId> = own.map(|(id, _)| *id).collect();

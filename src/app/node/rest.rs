@@ -58,7 +58,8 @@ impl RestService {
     /// Lets the ports that are opened from now on answer held commands, if the settings ask for that.
     pub(super) fn holding_commands(mut self, config: &Config) -> Result<Self, NodeError> {
         let Some(within) = config.hold_commands else { return Ok(self) };
-        let (token, port) = (config.require_token()?.clone(), self.port(PortKind::RestOnly));
+        let token = config.require_token()?.clone();
+        let port = self.port(PortKind::RestOnly);
         let discord = discord_sender(&config.discord_api, token, port)?;
         let clock = self.interactions.clock().clone();
         self.held = Some(HeldCommands::new(within, config.hold_notes.clone(), clock, discord));
@@ -86,7 +87,8 @@ impl RestService {
         member: &ClusterMember,
         stop: &CancellationToken,
     ) -> impl Future<Output = Option<()>> + use<> {
-        let (limiter, mut states) = (self.own.limiter.clone(), member.raft.cluster_states());
+        let limiter = self.own.limiter.clone();
+        let mut states = member.raft.cluster_states();
         let cluster = RestCluster {
             me: member.me,
             transport: member.transport.clone(),

@@ -46,10 +46,12 @@ impl WebForward {
 
     /// Forwards connections, if there is a port. They end with the future, which also holds the node's store open.
     pub(crate) fn serve(port: Option<Self>, node: &Node) -> impl Future<Output = !> + use<> {
-        let (raft, transport) = (node.member.raft.clone(), node.member.transport.clone());
+        let raft = node.member.raft.clone();
+        let transport = node.member.transport.clone();
         async move {
             let Some(Self { listener, bot_port }) = port else { return pending().await };
-            let (mut connections, mut logged) = (JoinSet::new(), None::<Instant>);
+            let mut connections = JoinSet::new();
+            let mut logged = None::<Instant>;
             loop {
                 let reason = tokio::select! {
                     accepted = listener.accept() => match accepted {

@@ -48,7 +48,8 @@ impl BypassWatch {
     /// Waits until the process is found. One that has logged in at the node never is.
     pub(super) async fn until_found(self, has_logged_in: impl Fn() -> bool) {
         let Some(logins) = &self.logins else { return pending().await };
-        let (mut observation, mut has_warned) = (BypassObservations::new(logins.known()), false);
+        let mut observation = BypassObservations::new(logins.known());
+        let mut has_warned = false;
         for _ in 0..LOOKS_MAX {
             if has_logged_in() {
                 break;
@@ -68,7 +69,8 @@ impl BypassWatch {
     }
 
     async fn is_connected(&self, logins: &DiscordLogins) -> bool {
-        let (launcher, process) = (Arc::clone(&self.launcher), self.process);
+        let launcher = Arc::clone(&self.launcher);
+        let process = self.process;
         let peers = spawn_blocking(move || launcher.peers(process)).await.unwrap_or_default();
         !peers.is_empty()
             && logins.gateway_addresses().await.iter().any(|address| peers.contains(address))

@@ -70,7 +70,8 @@ impl CopyRunner {
         stop: &CancellationToken,
     ) -> Result<(), SupervisorError> {
         let last_call = &supervisor.last_call.clone();
-        let (runner, open_ports) = (Self::new(supervisor, &node), last_call.keep_ports_open());
+        let runner = Self::new(supervisor, &node);
+        let open_ports = last_call.keep_ports_open();
         // The runner holds the store open, so it must be dropped before the node ends.
         let bot = async move {
             let _ended = (last_call.wanted.drop_guard_ref(), open_ports);
@@ -114,7 +115,8 @@ impl CopyRunner {
         };
         let follow_state = async {
             let Some(()) = stop.run_until_cancelled(self.offer(bot_shards)).await else { return };
-            let (mut running, mut last) = (FuturesUnordered::new(), CopyId(0));
+            let mut running = FuturesUnordered::new();
+            let mut last = CopyId(0);
             loop {
                 tokio::select! {
                     (id, copy) = self.host.next_copy(last) => {
@@ -201,7 +203,8 @@ impl CopyRunner {
 
     /// Runs one copy until the cluster takes it away, except while this node is cut off.
     async fn keep(&self, id: CopyId, copy: BotCopy, ending: &CancellationToken) {
-        let (bot_shard, is_trial) = (copy.bot_shard, copy.reason == StartReason::Trial);
+        let bot_shard = copy.bot_shard;
+        let is_trial = copy.reason == StartReason::Trial;
         loop {
             tokio::select! {
                 biased;
@@ -310,8 +313,8 @@ impl CopyRunner {
 
     /// Commits what the copy does. Crashes are counted even while a commit hangs.
     async fn report(&self, id: CopyId, bot: &SupervisedBot) -> ! {
-        let (mut states, (sender, mut reports)) =
-            (bot.states(), watch::channel(CopyReport::default()));
+        let mut states = bot.states();
+        let (sender, mut reports) = watch::channel(CopyReport::default());
         let count = async {
             states.mark_changed();
             while states.changed().await.is_ok() {

@@ -352,7 +352,8 @@ mod tests {
 
     #[test]
     fn only_a_minute_of_reading_with_all_guilds_ends_a_row_of_ends() {
-        let (mut hanging, mut life) = (life(false), life(false));
+        let mut hanging = life(false);
+        let mut life = life(false);
         let observation = silent(&hanging);
         live(&mut hanging, 600, observation);
 
@@ -380,7 +381,8 @@ mod tests {
 
     #[test]
     fn waiting_commands_excuse_two_ends_in_a_row() {
-        let (mut life, mut ends) = (life(false), EndsInARow::default());
+        let mut life = life(false);
+        let mut ends = EndsInARow::default();
         live(&mut life, 1, ProcessObservation { has_waiting_command: true, ..WORKS });
 
         let own = [(); 3].map(|()| {

@@ -97,9 +97,11 @@ pub(super) async fn measure(
     deploys: mpsc::Sender<DeployRequest>,
 ) {
     let Some(node) = &supervisor.node else { return };
-    let (shown, memory_limit_bytes) = (node.signs.show_usage(shard), supervisor.rules.memory);
-    let (mut meter, mut at, mut retry_at) =
-        (ProcessMeter::default(), Instant::now(), Instant::now());
+    let shown = node.signs.show_usage(shard);
+    let memory_limit_bytes = supervisor.rules.memory;
+    let mut meter = ProcessMeter::default();
+    let mut at = Instant::now();
+    let mut retry_at = Instant::now();
     states.mark_changed();
     while !matches!(timeout(MEASURE_EVERY, states.changed()).await, Ok(Err(_))) {
         // 1. Measure the present process.
@@ -118,8 +120,8 @@ pub(super) async fn measure(
             meter = ProcessMeter { pid, usage, ..ProcessMeter::default() };
             at = Instant::now();
         }
-        let (launcher, had_warning) =
-            (Arc::clone(&supervisor.launcher), meter.usage.warning.is_some());
+        let launcher = Arc::clone(&supervisor.launcher);
+        let had_warning = meter.usage.warning.is_some();
         let measure = move || {
             (pid.and_then(|process| launcher.usage(process)), launcher.has_unknown_library())
         };

@@ -116,7 +116,8 @@ impl ProcessClaims {
 
     /// Says whether the process has identified, even if it is barred.
     pub(super) fn watch_login(&self) -> impl Fn() -> bool + use<> {
-        let (node, start) = (self.node.clone(), Arc::clone(&self.start));
+        let node = self.node.clone();
+        let start = Arc::clone(&self.start);
         move || node.as_ref().is_some_and(|node| node.connections.has_identified(&start))
     }
 

@@ -83,7 +83,8 @@ impl Supervision {
             if process.has_passed && self.start_trial.review(process, &self.supervisor).await {
                 self.has_unproved_code = false;
             }
-            let (is_ready, has_passed) = (process.claims.is_ready(), process.has_passed);
+            let is_ready = process.claims.is_ready();
+            let has_passed = process.has_passed;
             process.was_ready |= is_ready;
             if is_ready && !self.was_ready {
                 self.was_ready = true;
@@ -182,8 +183,8 @@ impl Supervision {
     }
 
     pub(super) fn start_process(&mut self) -> io::Result<StartedProcess> {
-        let (Supervisor { launcher, node, rules, .. }, shard) =
-            (&self.supervisor, self.options.shard);
+        let Supervisor { launcher, node, rules, .. } = &self.supervisor;
+        let shard = self.options.shard;
         let claims = ProcessClaims::from_now(node.clone(), shard);
         if self.has_unproved_code && self.running.is_none() {
             claims.start.begin_trial_alone();

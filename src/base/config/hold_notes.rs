@@ -51,7 +51,8 @@ impl HoldNotes {
 
     /// Reads pairs of `NAME=TEXT`, with `|` or a line break between them.
     pub(super) fn parse(pairs: &str) -> Result<Self, Invalid> {
-        let (mut notes, names) = (Self::default(), DEFAULTS.map(|(name, _)| name));
+        let mut notes = Self::default();
+        let names = DEFAULTS.map(|(name, _)| name);
         for pair in pairs.split(['|', '\n']).filter(|pair| !pair.trim().is_empty()) {
             let (name, text) = pair
                 .split_once('=')

@@ -120,7 +120,9 @@ impl Intents {
                 Err(Invalid::new(format!("has the bits {unknown:#x}, which are not intents")))
             };
         }
-        let (mut set, mut named, mut wrong) = (0, false, Vec::new());
+        let mut set = 0;
+        let mut named = false;
+        let mut wrong = Vec::new();
         let list = text.trim().trim_start_matches('[').trim_end_matches(']');
         let words = list.split([',', '|', ';', '+']).flat_map(str::split_whitespace).map(trimmed);
         for word in words.filter(|word| !word.is_empty()) {

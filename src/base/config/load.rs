@@ -50,7 +50,8 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         None => Texts::new(),
     };
 
-    let (mut config, mut unitless) = (Config::default(), Vec::new());
+    let mut config = Config::default();
+    let mut unitless = Vec::new();
     for setting in SETTINGS {
         if let Some((text, origin)) = nearest(setting, sources, &texts, &mut errors) {
             unitless.extend(without_unit(setting, &text, &origin));
@@ -113,7 +114,8 @@ fn without_unit(setting: &Setting, text: &str, origin: &Origin) -> Option<String
         return None;
     }
     let number: u64 = text.split(" #").next()?.trim().parse().ok()?;
-    let (key, span) = (setting.key, Duration::from_millis(number));
+    let key = setting.key;
+    let span = Duration::from_millis(number);
     Some(format!(
         "{key} = {number} ({origin}) has no unit, so it means milliseconds: {span:?}; add a unit, such as ms, s or min"
     ))
@@ -173,8 +175,8 @@ fn removed_variables(environment: &Environment) -> impl Iterator<Item = ConfigEr
 fn conflict(config: &Config) -> Option<ConfigError> {
     let Config { health_check_interval: interval, shard_timeout: timeout, .. } = config;
     (timeout < interval).then(|| {
-        let (interval_from, timeout_from) =
-            (config.origin("health-check-interval"), config.origin("shard-timeout"));
+        let interval_from = config.origin("health-check-interval");
+        let timeout_from = config.origin("shard-timeout");
         ConfigError::Conflict(format!(
             "shard-timeout = {timeout:?} ({timeout_from}) is shorter than health-check-interval = {interval:?} ({interval_from}): a shard would count as dead before its first health check; raise shard-timeout"
         ))

@@ -134,8 +134,8 @@ pub(super) fn span(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, 
         Err(_) => humantime::parse_duration(text)
             .map_err(|error| Invalid::new(format!("is not a duration ({error})")))?,
     };
-    let (least, most) =
-        (Duration::from_millis(*millis.start()), Duration::from_millis(*millis.end()));
+    let least = Duration::from_millis(*millis.start());
+    let most = Duration::from_millis(*millis.end());
     if span < least {
         Err(Invalid::new("is too short"))
     } else if span > most {

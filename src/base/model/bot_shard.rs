@@ -117,7 +117,8 @@ mod tests {
         fn every_event_goes_to_a_bot_shard_that_reads_its_shard(
             bots in 1..40_u32, shards in 1..40_u32, guild: u64, other in 0..40_u32,
         ) {
-            let (guild, shards) = (GuildId(guild), total(shards));
+            let guild = GuildId(guild);
+            let shards = total(shards);
             let own = shard_for_guild(guild, shards);
 
             for shard in [own, ShardId(other % shards.get())] {

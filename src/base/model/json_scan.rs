@@ -111,7 +111,8 @@ impl<'a> JsonScan<'a> {
 
     /// Jumps from bracket to bracket. The number of quotes between them says whether a bracket is part of a string.
     fn nested(&mut self, [open, close]: [u8; 2]) -> Option<()> {
-        let (mut depth, mut quotes) = (1, 0);
+        let mut depth = 1;
+        let mut quotes = 0;
         self.at += 1;
         while (1..=DEPTH_MAX).contains(&depth) {
             let rest = self.bytes.get(self.at..)?;
@@ -179,7 +180,8 @@ fn quote_or_escape(mut bytes: &[u8]) -> Option<usize> {
     let mut passed = 0;
     while let Some((word, rest)) = bytes.split_first_chunk() {
         let word = u64::from_le_bytes(*word);
-        let (quotes, escapes) = (word ^ (ONES * b'"' as u64), word ^ (ONES * b'\\' as u64));
+        let quotes = word ^ (ONES * b'"' as u64);
+        let escapes = word ^ (ONES * b'\\' as u64);
         // The lowest bit that remains is in the first byte that has become zero.
         let zeros = (quotes.wrapping_sub(ONES) & !quotes) | (escapes.wrapping_sub(ONES) & !escapes);
         let found = zeros & (ONES << 7);

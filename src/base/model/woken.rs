@@ -23,7 +23,8 @@ struct Bell {
 #[doc(hidden)]
 pub async fn when_woken<T>(future: impl Future<Output = T>) -> T {
     let bell = Arc::new(Bell { has_rung: true.into(), task: AtomicWaker::new() });
-    let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&bell)));
+    let mut future = pin!(future);
+    let waker = Waker::from(Arc::clone(&bell));
     poll_fn(|context| {
         bell.task.register(context.waker());
         if !bell.has_rung.swap(false, SeqCst) {
@@ -52,7 +53,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_future_is_polled_again_only_after_it_has_asked() {
-        let ((sender, mut receiver), polls) = (oneshot::channel(), Cell::new(0));
+        let (sender, mut receiver) = oneshot::channel();
+        let polls = Cell::new(0);
         let mut waiting = pin!(when_woken(poll_fn(|context| {
             polls.update(|count| count + 1);
             receiver.poll_unpin(context)

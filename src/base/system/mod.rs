@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn the_portable_watcher_kills_a_process_once_its_parent_has_ended() {
         let start = || Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-        let (mut parent, mut child) = (start(), start());
+        let mut parent = start();
+        let mut child = start();
         // `wait` would close it, and so end the child.
         let _input = child.stdin.take();
         portable::kill_after(Pid::from_child(&parent), Pid::from_child(&child)).unwrap();

@@ -189,7 +189,8 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(60);
 
     fn piped() -> (LogQueue, PipeReader) {
-        let (queue, (reader, writer)) = (LogQueue::default(), io::pipe().unwrap());
+        let queue = LogQueue::default();
+        let (reader, writer) = io::pipe().unwrap();
         let lines = queue.clone();
         thread::spawn(move || lines.write_to(&Mutex::new(writer)));
         (queue, reader)

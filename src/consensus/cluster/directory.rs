@@ -282,7 +282,8 @@ impl DirectoryState {
     }
 
     fn question(&self) -> PeerQuestion {
-        let (node, name) = (self.me, self.name.clone());
+        let node = self.me;
+        let name = self.name.clone();
         let from = AskingNode { node, name, boot: self.transport.boot() };
         let mut sees = self.others();
         sees.insert(self.me);
@@ -358,12 +359,15 @@ impl DirectoryState {
     }
 
     fn introduce(&self) -> PeerAnswer {
-        let (node, name, cluster) = (self.me, self.name.clone(), self.cluster);
+        let node = self.me;
+        let name = self.name.clone();
+        let cluster = self.cluster;
         if let Some(promise) = self.unformed() {
             let sees = promise.members.keys().copied().collect();
             return PeerAnswer::Promised { node, name, cluster, founder: promise.founder, sees };
         }
-        let (others, book) = (self.others(), self.book());
+        let others = self.others();
+        let book = self.book();
         let known = others.into_iter().filter_map(|node| {
             let address = *book.addresses(node).first()?;
             Some(MemberAddress { node, name: String::new(), address })

@@ -260,7 +260,8 @@ mod tests {
                 let mut message = Message::from_vec(&buffer[..length]).unwrap();
                 message.metadata.message_type = MessageType::Response;
                 let query = message.queries[0].clone();
-                let (name, kind) = (query.name().clone(), query.query_type());
+                let name = query.name().clone();
+                let kind = query.query_type();
                 let known = zone.lock().unwrap().clone();
                 let is_it = |(other, _): &&(&str, RData)| Name::from_ascii(other).unwrap() == name;
                 let mut records = known.iter().filter(is_it).peekable();

@@ -190,7 +190,8 @@ impl FormationServer {
         let write = StoreWrite::Promise(promise.clone());
         self.store.submit(write, Box::new(move |result| drop(done.send(result))));
         written.await.unwrap_or(Err(WriteError::Closed))?;
-        let (cluster, founder) = (promise.cluster, promise.founder);
+        let cluster = promise.cluster;
+        let founder = promise.founder;
         info!(%cluster, %founder, members = promise.members.len(), "agreed to form a cluster");
         self.state().standing = FormationStanding::Promised(promise);
         Ok(())
@@ -249,7 +250,8 @@ impl FormationServer {
             };
             state.callers.insert(from.node, called);
         }
-        let (node, name) = (self.me, self.name.clone());
+        let node = self.me;
+        let name = self.name.clone();
         let sees = self.viewed(&state, |_, view| sees(view));
         match &state.standing {
             FormationStanding::Empty => {

@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn only_a_members_certificate_makes_a_member() {
         let cluster = |id| ClusterId(Uuid::from_u128(id));
-        let (node, name) = (NodeId(1), "a".to_owned());
+        let node = NodeId(1);
+        let name = "a".to_owned();
         let member =
             PeerAnswer::Member { node, name: name.clone(), cluster: cluster(7), peers: vec![] };
         let empty = PeerAnswer::Empty { node, name, expect: 3, sees: BTreeSet::new() };

@@ -126,7 +126,8 @@ impl Seek {
             serving.clone().serve(peer, protocol, stream)
         });
         let waiting = self.waiting.clone();
-        let (kept, logged) = (BTreeSet::from([me]), (String::new(), Instant::now()));
+        let kept = BTreeSet::from([me]);
+        let logged = (String::new(), Instant::now());
         let mut seeker = Seeker { seek: self, formation, random, kept, logged };
         let outcome =
             stop.run_until_cancelled(seeker.run()).await.unwrap_or(Err(SeekError::Stopped));
@@ -212,7 +213,8 @@ impl Seeker {
             Decision::Join { .. } => Ok(None),
             Decision::Follow(promise) => Ok(Some(formed(promise, false))),
             Decision::Found { members } => {
-                let (cluster, founder) = (self.mint(), self.formation.me);
+                let cluster = self.mint();
+                let founder = self.formation.me;
                 let promise = Promise { cluster, founder, members };
                 if self.formation.found(promise.clone()).await? {
                     return Ok(self.collect(promise, look).await);
@@ -250,7 +252,8 @@ impl Seeker {
         }
         let mut asked = Vec::new();
         for (node, name) in promise.members.iter().filter(|(node, _)| !self.kept.contains(node)) {
-            let (transport, question) = (&self.seek.transport, &question);
+            let transport = &self.seek.transport;
+            let question = &question;
             let place = places.get(node).copied();
             let asking = async move {
                 let reply = match place {

@@ -292,7 +292,9 @@ mod tests {
     }
 
     fn answers() -> Vec<(&'static str, PeerAnswer)> {
-        let (node, name, cluster) = (NodeId(300), "b".to_owned(), CLUSTER);
+        let node = NodeId(300);
+        let name = "b".to_owned();
+        let cluster = CLUSTER;
         let at = |address: &str, name: &str| MemberAddress {
             node: NodeId(3),
             name: name.to_owned(),
@@ -361,7 +363,8 @@ mod tests {
     #[test]
     fn names_that_would_spoil_a_log_and_sets_without_end_are_refused() {
         let named = |name: &str| {
-            let (node, name) = (NodeId(1), name.to_owned());
+            let node = NodeId(1);
+            let name = name.to_owned();
             PeerAnswer::decode(&PeerAnswer::Lost { node, name, cluster: None }.encode())
         };
         let sees = (0..=NODES_MAX as u64).map(NodeId).collect();

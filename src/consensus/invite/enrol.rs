@@ -174,7 +174,8 @@ impl Enrolling {
             Ok(join_connection) => join_connection,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        let (member, authority) = (*join_connection.member(), join_connection.authority().clone());
+        let member = *join_connection.member();
+        let authority = join_connection.authority().clone();
         let join_request = self.join_request(member.cluster)?;
         let answer = join_connection.ask(&wire::encode(&join_request), ANSWER_WITHIN).await;
         let answer = answer.map_err(|error: JoinError| error.to_string());

@@ -177,7 +177,8 @@ impl CertificateRenewer {
         request: SigningRequest,
         signed: SignedCertificate,
     ) -> Result<(), AuthorityError> {
-        let (own, trusted) = (self.credentials.identity(), self.kept.authorities());
+        let own = self.credentials.identity();
+        let trusted = self.kept.authorities();
         self.install(signed.into_stored(request, own, trusted, UnixMillis::now())?).await
     }
 

@@ -44,7 +44,8 @@ impl Signer {
 
     /// Answers members' requests from now on.
     pub fn serve(&self, transport: &Transport) {
-        let (signer, cluster) = (self.clone(), transport.identity().cluster);
+        let signer = self.clone();
+        let cluster = transport.identity().cluster;
         transport.register(
             Protocol::Sign,
             transport::answer(move |peer: Peer, request: Bytes| {

@@ -316,7 +316,8 @@ mod tests {
         let lease = lease();
         let sent = lease.clock().now();
         advance(Timing::LAN.ttl).await;
-        let (begun, ended) = (lease.begun(), lease.0.ended.subscribe());
+        let begun = lease.begun();
+        let ended = lease.0.ended.subscribe();
 
         lease.grant(sent);
         lease.look();

@@ -162,7 +162,8 @@ impl GuildBalance {
         light: NodeId,
         heavy: NodeId,
     ) -> Option<(Option<Candidate>, Option<Candidate>)> {
-        let (low, high) = (&self.nodes[&light], &self.nodes[&heavy]);
+        let low = &self.nodes[&light];
+        let high = &self.nodes[&heavy];
         let gap = self.excess(high) - self.excess(low);
         // A move without an exchange counts as a swap with a shard of average size. This is possible only if the nodes'
         // numbers of shards differ by one. Afterwards they differ by one the other way.

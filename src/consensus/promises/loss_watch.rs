@@ -70,8 +70,10 @@ impl LossWatch<'_> {
         }
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut inquiries, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
-        let (mut members, mut leadership) = (own.raft.members(), own.raft.leadership());
+        let mut inquiries = FuturesUnordered::new();
+        let mut asked = BTreeSet::new();
+        let mut members = own.raft.members();
+        let mut leadership = own.raft.leadership();
         while own.raft.is_leader() {
             let exchange: Option<Exchange> = tokio::select! {
                 biased;
@@ -138,11 +140,13 @@ impl LossWatch<'_> {
 
     fn judge(&mut self, state: &State, electorate: &Electorate) -> Verdicts {
         let Voter { raft, lease, .. } = self.voter;
-        let (mut verdicts, mut before) = (Verdicts::new(), std::mem::take(&mut self.suspicions));
+        let mut verdicts = Verdicts::new();
+        let mut before = std::mem::take(&mut self.suspicions);
         for mut own in
             self.voter.hearings(state.nodes().keys().filter_map(|node| state.life(*node)))
         {
-            let (life, timing) = (own.life, lease.timing());
+            let life = own.life;
+            let timing = lease.timing();
             // The hearing may be from a later state, and the electorate must be read after the loss began.
             if !state.is_losing(life.node) {
                 own.last_promise_left = None;

@@ -27,7 +27,8 @@ impl Voter {
     pub async fn renew(&self) {
         let mut ticks = interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut present, mut ended) = (None, None);
+        let mut present = None;
+        let mut ended = None;
         loop {
             ticks.tick().await;
             let life = self.own_life();
@@ -63,7 +64,8 @@ impl Voter {
         }
         let mut rounds = interval(timing.renew_every);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut asked, mut promises) = (FuturesUnordered::new(), BTreeMap::new());
+        let mut asked = FuturesUnordered::new();
+        let mut promises = BTreeMap::new();
         loop {
             let exchange: Option<Exchange> = tokio::select! {
                 biased;

@@ -80,7 +80,8 @@ fn once_a_loss_has_begun_a_voter_refuses_and_says_when_its_last_promise_ends() {
 
 #[test]
 fn a_node_that_is_back_gets_promises_only_when_it_knows_of_its_loss() {
-    let (mut rig, life) = (Rig::new(1), NodeLoss { losses: 1, ..LIFE });
+    let mut rig = Rig::new(1);
+    let life = NodeLoss { losses: 1, ..LIFE };
     rig.apply(Command::BeginLoss(LIFE));
     rig.apply(Command::LoseNode { loss: LIFE, reports: Vec::new(), moves: Vec::new() });
     rig.apply(Command::ReturnNode(life));

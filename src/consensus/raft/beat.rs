@@ -42,7 +42,8 @@ impl Beat {
 
     /// The end of the current period. It is in the future, by `period` at most.
     pub fn next(&self, period: Duration) -> Instant {
-        let (phase, now) = (self.0.lock().unpoisoned(), Instant::now());
+        let phase = self.0.lock().unpoisoned();
+        let now = Instant::now();
         now + phase.left(period, now)
     }
 
@@ -66,7 +67,8 @@ impl Beat {
 
 impl BeatPhase {
     fn left(&self, period: Duration, now: Instant) -> Duration {
-        let (elapsed, period) = ((now - self.began + self.ahead).as_nanos(), period.as_nanos());
+        let elapsed = (now - self.began + self.ahead).as_nanos();
+        let period = period.as_nanos();
         Duration::from_nanos_u128(period - elapsed % period)
     }
 }

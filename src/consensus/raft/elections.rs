@@ -61,7 +61,8 @@ struct Contact {
 
 impl Elections {
     pub(super) fn new(profile: Profile, has_voted: bool) -> Self {
-        let (now, silence) = (Instant::now(), profile.election());
+        let now = Instant::now();
+        let silence = profile.election();
         let votes_from = if has_voted { now + silence } else { now };
         let contact = Contact { votes_from, last_step: now, campaigned: None, votes: 0 };
         Self { silence, contact: Mutex::new(contact), is_cut_off: AtomicBool::new(false) }
@@ -150,7 +151,8 @@ impl RaftHandle {
     async fn campaign_when_due(&self) -> Result<(), Fatal<Types>> {
         let silence = self.elections.silence;
         let random_pause = || silence.mul_f64(rand::random_range(0.5..1.0));
-        let (mut pause, mut vote) = (random_pause(), self.saved_vote());
+        let mut pause = random_pause();
+        let mut vote = self.saved_vote();
         loop {
             // This waits while a vote is being saved, so the pauses begin after the disk's time.
             let leads = self
@@ -159,7 +161,8 @@ impl RaftHandle {
                 .await?;
             self.send_heartbeats(leads).await?;
             let mut contact = self.elections.contact.lock().await;
-            let (now, saved) = (Instant::now(), self.saved_vote());
+            let now = Instant::now();
+            let saved = self.saved_vote();
             if std::mem::replace(&mut vote, saved) != saved {
                 contact.last_step = now;
                 contact.votes += u32::from(saved.is_some_and(|vote| !vote.committed));

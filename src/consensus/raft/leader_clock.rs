@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn time_goes_on_within_a_term_and_begins_at_the_states_in_the_next() {
-        let (leader_clock, began) = (LeaderClock::default(), Instant::now());
+        let leader_clock = LeaderClock::default();
+        let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
 
         assert_eq!(leader_clock.now_ms(3, at(0), || 70), 70);

@@ -129,7 +129,8 @@ impl RaftLog {
             // Each record is freed as soon as it is decoded, because all records together may be as large as the state.
             .into_iter()
             .map(|record| {
-                let (index, bytes) = (record.position.index, record.bytes.len());
+                let index = record.position.index;
+                let bytes = record.bytes.len();
                 if snapshot.is_none_or(|at| index > at.index) {
                     behind += bytes.max(ENTRY_BYTES) as u64;
                 }

@@ -118,7 +118,8 @@ impl RaftStateMachine<Types> for Machine {
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
         vital(NAME, async {
-            let (mut outcomes, mut is_cluster) = (Vec::new(), false);
+            let mut outcomes = Vec::new();
+            let mut is_cluster = false;
             while let Some((entry, responder)) = entries.try_next().await? {
                 is_cluster |=
                     !matches!(&entry.payload, EntryPayload::Normal(it) if it.0.is_bot_data());
@@ -183,7 +184,8 @@ impl RaftSnapshotBuilder<Types> for SnapshotMaker {
     type SnapshotData = SnapshotState;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (state, meta) = (self.state.clone(), self.meta.clone());
+        let state = self.state.clone();
+        let meta = self.meta.clone();
         self.snapshots
             .keep(meta, move |store, named| {
                 store.write_snapshot(named.last, named.meta, &|to| write_state(&state, to))

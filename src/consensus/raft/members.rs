@@ -141,7 +141,8 @@ impl RaftHandle {
 
     /// Whether nothing that this node knows to be committed says that it is or was a member.
     pub(super) fn is_newcomer(&self) -> bool {
-        let (metrics, state) = (self.raft.metrics(), Arc::clone(&self.states.borrow()));
+        let metrics = self.raft.metrics();
+        let state = Arc::clone(&self.states.borrow());
         let metrics = metrics.borrow_watched();
         metrics.committed_membership_config.membership().get_node(&self.node).is_none()
             && !state.nodes().contains_key(&self.node)

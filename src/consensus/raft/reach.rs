@@ -61,7 +61,8 @@ impl RaftHandle {
     #[must_use]
     pub fn reach(&self) -> VoterReach {
         let connected = self.network().connected();
-        let (members, state) = (self.members().borrow().clone(), self.states().borrow().clone());
+        let members = self.members().borrow().clone();
+        let state = self.states().borrow().clone();
         let is_missing = |voter: &&NodeId| **voter != self.id() && !connected.contains(*voter);
         let missing: BTreeMap<_, _> = members
             .voters

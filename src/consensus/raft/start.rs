@@ -84,8 +84,12 @@ impl RaftHandle {
         let machine = Machine::new(store.clone(), &mut recovered)?;
         let forgotten = Arc::new(forgotten(&recovered).map_err(io::Error::from)?);
         let log = RaftLog::new(store.clone(), recovered, node).map_err(io::Error::from)?;
-        let (appended, reading, kept) = (log.appended(), log.reading(), log.reading());
-        let (states, cluster, appends) = (machine.states(), machine.cluster(), log.appends.clone());
+        let appended = log.appended();
+        let reading = log.reading();
+        let kept = log.reading();
+        let states = machine.states();
+        let cluster = machine.cluster();
+        let appends = log.appends.clone();
         // 2. Start openraft, and let the transport report this node's log position.
         let config = config(profile).map_err(|error| RaftStartError::Raft(error.to_string()))?;
         let network = PeerNetwork::new(transport.clone(), log.reading());
@@ -117,7 +121,8 @@ impl RaftHandle {
             raft,
         };
         // 3. Start the background tasks.
-        let (raft, states) = (handle.raft.clone(), handle.states.clone());
+        let raft = handle.raft.clone();
+        let states = handle.states.clone();
         let snapshots = bound_log(raft.clone(), appended, states, handle.failure.clone());
         tokio::spawn(vital("the task that triggers snapshots", snapshots));
         tokio::spawn(vital("the task that purges the log", bound_purged(raft, kept)));
@@ -213,7 +218,8 @@ async fn bound_log(
 
 /// Purges the entries that a snapshot covers, except for the last [`KEPT_BYTES`].
 async fn bound_purged(raft: Raft<Types, Machine>, log: Weak<Mutex<Tail>>) {
-    let (mut metrics, mut covered) = (raft.metrics(), None);
+    let mut metrics = raft.metrics();
+    let mut covered = None;
     while metrics.changed().await.is_ok() {
         // Copied immediately, because openraft's core waits while its metrics are borrowed.
         let snapshot = metrics.borrow_watched().snapshot;

@@ -47,7 +47,8 @@ impl<T: Clone> LastBatches<T> {
         overtaken: impl FnOnce() -> T,
     ) -> Option<Vec<T>> {
         let last = self.0.get(&sent.node)?;
-        let (this, known) = ((sent.boot, sent.number), (last.boot, last.number));
+        let this = (sent.boot, sent.number);
+        let known = (last.boot, last.number);
         if this == known {
             return Some(last.outcomes.to_vec());
         }

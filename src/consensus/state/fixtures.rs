@@ -174,7 +174,8 @@ pub(super) fn ready(guild_count: u32) -> ShardHealth {
 
 pub(super) fn begin() -> ReshardCommand {
     let options = ReshardOptions { pause_ms_max: 2_000, timeout_ms: 60_000, allows_repeats: false };
-    let (from, to) = (cluster_config(2), cluster_config(3));
+    let from = cluster_config(2);
+    let to = cluster_config(3);
     ReshardCommand::Begin { from, to, options, at: UnixMillis(300) }
 }
 

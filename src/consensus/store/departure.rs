@@ -158,7 +158,8 @@ mod tests {
     #[test]
     fn an_intended_departure_counts_only_once_it_is_confirmed() {
         let directory = tempfile::tempdir().unwrap();
-        let (cluster, node) = (ClusterId(Uuid::from_u128(7)), NodeId(300));
+        let cluster = ClusterId(Uuid::from_u128(7));
+        let node = NodeId(300);
         let departure = DepartureMarker {
             cluster: Some(cluster),
             node: Some(node),

@@ -75,7 +75,9 @@ impl DiskStore {
             .into_iter()
             .map(|(position, chain)| (position.index, (position.term, chain)))
             .collect();
-        let (panicked, failed, pulse) = (failure.clone(), failure.clone(), Pulse::default());
+        let panicked = failure.clone();
+        let failed = failure.clone();
+        let pulse = Pulse::default();
         let room = Room::new(directory, pulse.clone());
         let writer = StoreWriter {
             room: room.clone(),

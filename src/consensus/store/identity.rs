@@ -235,7 +235,8 @@ mod tests {
     fn the_later_slot_is_read_and_the_earlier_one_if_it_is_torn() {
         let directory = tempfile::tempdir().unwrap();
         let mut file = IdentityFile::create(directory.path(), &identity(1)).unwrap();
-        let (second, third) = (identity(2), identity(3));
+        let second = identity(2);
+        let third = identity(3);
         file.write(&second).unwrap();
         file.write(&third).unwrap();
 

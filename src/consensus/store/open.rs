@@ -183,7 +183,8 @@ fn tell_quarantines(path: &Path) {
         && !older.is_empty()
     {
         let mib = older.iter().map(|quarantine| quarantine.bytes).sum::<u64>() >> 20;
-        let (newest, older) = (newest.path.display(), older.len());
+        let newest = newest.path.display();
+        let older = older.len();
         warn!(%newest, older, mib, "older quarantined data takes up space; delete it once the cluster is healthy");
     }
 }
@@ -262,7 +263,8 @@ fn promised(
         _ if logged => Ok(Ok(None)),
         promise::FoundPromise::Nothing => Ok(Ok(None)),
         promise::FoundPromise::Newer(found) => {
-            let (path, found) = (path.to_owned(), u16::from(found));
+            let path = path.to_owned();
+            let found = u16::from(found);
             Err(OpenError::NewerFormat { path, found, known: FORMAT })
         }
         promise::FoundPromise::Unreadable => Ok(Err(Damage::PromiseUnreadable)),
@@ -341,7 +343,8 @@ pub fn set_aside(
     reason: String,
 ) -> Result<PathBuf, OpenError> {
     let _lock = directory::enter(path)?;
-    let (cluster, node) = (Some(cluster), Some(node));
+    let cluster = Some(cluster);
+    let node = Some(node);
     let tombstone = Tombstone { cluster, node, at: UnixMillis::now(), damage: reason };
     quarantine(path, &tombstone).map_err(|source| refused(path, "quarantine the data", source))
 }

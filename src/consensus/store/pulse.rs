@@ -66,7 +66,8 @@ impl Pulse {
     }
 
     pub(super) fn end(&self) {
-        let (mut times, now) = (self.0.lock().unpoisoned(), Instant::now());
+        let mut times = self.0.lock().unpoisoned();
+        let now = Instant::now();
         if let Some(took) =
             times.began.take().map(|began| now - began).filter(|duration| *duration >= SLOW_FROM)
         {

@@ -57,7 +57,8 @@ impl Clocks {
         theirs: UnixMillis,
         now: UnixMillis,
     ) {
-        let (node, is_member) = (peer.node, peer.role == CertificateRole::Server);
+        let node = peer.node;
+        let is_member = peer.role == CertificateRole::Server;
         let Ahead(ahead_ms) = Ahead::between(theirs, now);
         let clock = PeerClock { node, address, is_member, ahead_ms };
         let mut all = self.all();

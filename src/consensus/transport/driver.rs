@@ -134,7 +134,8 @@ mod tests {
 
     /// Starts a driver that passes numbers on, and waits until it runs.
     async fn echo() -> (Sender<u8>, Receiver<u8>) {
-        let ((input, mut written), (sent, mut output)) = (channel(1), channel(1));
+        let (input, mut written) = channel(1);
+        let (sent, mut output) = channel(1);
         let driver = async move {
             while let Some(number) = written.recv().await {
                 sent.try_send(number).unwrap();

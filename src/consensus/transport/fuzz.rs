@@ -39,7 +39,8 @@ impl ReceiveHalf for Pieces {
 pub fn received(bytes: &[u8]) {
     let _ = (NodeHello::decode(bytes), NodeHello::decode(&[&MAGIC[..], bytes].concat()));
 
-    let (mut expected, mut rest) = (Vec::new(), bytes);
+    let mut expected = Vec::new();
+    let mut rest = bytes;
     while let Some((length, more)) = rest.split_first_chunk()
         && let Some((frame, more)) = more.split_at_checked(u32::from_be_bytes(*length) as usize)
         && frame.len() <= FRAME_BYTES_MAX

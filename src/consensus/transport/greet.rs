@@ -107,7 +107,8 @@ async fn heard(
         Ok(hello) => hello,
         Err(mismatch) => return Ok(Err(mismatch)),
     };
-    let (purpose, serial) = (hello.purpose, hello.serial);
+    let purpose = hello.purpose;
+    let serial = hello.serial;
     // 2. Check the certificates by both clocks.
     if let Err(mismatch) = check_dates(shared, connection, &hello) {
         // The reply tells the peer this node's clock. The peer must read it before the connection is closed.
@@ -143,7 +144,8 @@ fn check_dates(
     connection: &Arc<dyn NetworkConnection>,
     hello: &NodeHello,
 ) -> Result<(), Mismatch> {
-    let (holder, now) = (connection.holder(), UnixMillis::now());
+    let holder = connection.holder();
+    let now = UnixMillis::now();
     // A node that searches for others may also connect to itself.
     let is_other = holder.identity.node != shared.identity.node;
     if is_other && let Some(theirs) = hello.clock {
@@ -160,7 +162,8 @@ fn check_dates(
         let reason = apart.map_or_else(
             || refusal.to_string(),
             |ahead| {
-                let (peer, own) = (holder.identity.node, shared.identity.node);
+                let peer = holder.identity.node;
+                let own = shared.identity.node;
                 format!("the clock of node {peer} is {ahead}, compared with that of node {own}")
             },
         );
@@ -184,7 +187,8 @@ fn check_hello(
     let version = hello.check(&shared.identity, &holder.identity)?;
     hello.check_profile(shared.profile)?;
     hello.check_format(shared.local.formats())?;
-    let (own, node) = (shared.identity.node, holder.identity.node);
+    let own = shared.identity.node;
+    let node = holder.identity.node;
     if purpose == ConnectionPurpose::Peer
         && let Some(slot) = shared.known(node)
     {

@@ -45,7 +45,8 @@ pub(super) async fn watch(slot: Option<Arc<PeerSlot>>, link: Arc<PeerLink>) {
             if *refresh_at.get_or_insert_with(spread) <= now {
                 // When to try again if this attempt fails.
                 refresh_at = Some(now + BACKOFF_MAX);
-                let (shared, slot) = (link.shared.clone(), slot.clone());
+                let shared = link.shared.clone();
+                let slot = slot.clone();
                 link.shared.spawn(async move { dial::refresh(&shared, &slot).await });
             }
         }

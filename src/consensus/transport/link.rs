@@ -112,7 +112,8 @@ impl PeerLink {
         let permit = self.opened.of(protocol).acquire_owned().await.map_err(closed)?;
         let place = StreamPlace::new(permit, &self.active);
         let (send, receive) = self.connection.open().await?;
-        let (max, tag) = (protocol.frame_max(), Some(protocol as u8));
+        let max = protocol.frame_max();
+        let tag = Some(protocol as u8);
         let writer = FrameWriter::new(send, tag, max, protocol.priority());
         Ok(Stream::new(
             protocol,

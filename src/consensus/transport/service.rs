@@ -192,7 +192,8 @@ impl Transport {
     ) -> Result<Bytes, TransportError> {
         let slot = self.slot_for(node, protocol)?;
         if request.len() > protocol.frame_max() {
-            let (length, max) = (request.len(), protocol.frame_max());
+            let length = request.len();
+            let max = protocol.frame_max();
             return Err(TransportError::TooLarge { length, max });
         }
         let deadline = tokio::time::Instant::now() + within;

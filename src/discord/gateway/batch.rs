@@ -107,7 +107,8 @@ impl ItemBatch {
     }
 
     fn has_room(&self, bytes: usize) -> bool {
-        let (limits, level) = (self.intake.limits(), self.level());
+        let limits = self.intake.limits();
+        let level = self.level();
         // The largest guilds are larger than the queue. A RESUME would bring them again, and again find no room.
         let over =
             level.bytes > limits.bytes / 2 && level.bytes.saturating_add(bytes) > limits.bytes;

@@ -56,7 +56,8 @@ impl ShardMemory {
         publisher: StatusPublisher,
         options: &GatewayOptions,
     ) -> Self {
-        let (resume, previous) = (options.resume.clone(), options.previous);
+        let resume = options.resume.clone();
+        let previous = options.previous;
         let after = resume.as_ref().map_or(Sequence(0), |point| point.after);
         let session = resume.map(|point| point.session);
         let number = session.as_ref().map_or(previous, |session| previous.max(session.number));
@@ -198,7 +199,8 @@ impl ShardMemory {
 
     /// Notes the first event after a RESUME. Discord frees the oldest events first, so only a hole here can be a loss.
     pub(super) fn begin_replay(&mut self, first: Sequence) {
-        let (after, before_first) = (self.sequencer.last(), Sequence(first.0.saturating_sub(1)));
+        let after = self.sequencer.last();
+        let before_first = Sequence(first.0.saturating_sub(1));
         self.resume_after(before_first);
         let omitted = before_first.0.saturating_sub(after.0);
         if omitted > HARMLESS_HOLE_MAX {

@@ -74,7 +74,8 @@ impl Bridge {
         let listening = listen();
         // Without a port, the first poll fails before twilight is polled.
         let port = listening.as_ref().map_or(0, |(_, port)| *port);
-        let (local, gateway) = (format!("ws://127.0.0.1:{port}{path}"), gateway.to_owned());
+        let local = format!("ws://127.0.0.1:{port}{path}");
+        let gateway = gateway.to_owned();
         let opening = async move {
             let failed = |error| format!("no connection on the loopback interface: {error}");
             let (listener, _) = listening.map_err(failed)?;

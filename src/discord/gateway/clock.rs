@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_replayed_interaction_has_its_true_age_whatever_the_machines_clock_says() {
-        let (clock, start) = (DiscordClock::default(), Instant::now());
+        let clock = DiscordClock::default();
+        let start = Instant::now();
         assert_eq!(clock.age(id(0), start), Duration::ZERO);
 
         clock.observe_live(id(0), start);
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn an_answer_tells_the_age_of_the_first_interaction_within_a_second() {
-        let (clock, now) = (DiscordClock::default(), Instant::now());
+        let clock = DiscordClock::default();
+        let now = Instant::now();
 
         clock.observe_answer(&answer(), now);
         clock.observe_late(id(53), Duration::ZERO, now);
@@ -158,7 +160,8 @@ mod tests {
     #[test]
     fn an_answer_corrects_a_clock_that_an_id_from_the_future_has_misled() {
         for (second, age) in [(61, 1), (u64::from(u32::MAX), 0)] {
-            let (clock, now) = (DiscordClock::default(), Instant::now());
+            let clock = DiscordClock::default();
+            let now = Instant::now();
             clock.observe_live(id(second), now);
 
             clock.observe_answer(&answer(), now);
@@ -169,7 +172,8 @@ mod tests {
 
     #[test]
     fn a_fast_quartz_ages_no_interaction_after_a_quiet_day() {
-        let (clock, start) = (DiscordClock::default(), Instant::now());
+        let clock = DiscordClock::default();
+        let start = Instant::now();
 
         clock.observe_live(id(0), start);
 

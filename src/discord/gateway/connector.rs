@@ -86,7 +86,8 @@ impl Connector {
         let (publisher, status) = StatusPublisher::new(session);
         let (commands, outbox) = Outbox::new();
         let control = ReplayRequests::default();
-        let (received, begun) = (publisher.received.clone(), publisher.begun());
+        let received = publisher.received.clone();
+        let begun = publisher.begun();
         let core = ShardMemory::new(intake, publisher, &options);
         let reconnect = ReconnectPolicy::new(options.backoff);
         let handles = Handles { feed, control: control.clone(), commands, status, received, begun };

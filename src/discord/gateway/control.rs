@@ -231,7 +231,8 @@ impl Outbox {
     pub(super) async fn next(&mut self) -> String {
         let command = loop {
             let now = Instant::now();
-            let (count, oldest) = (self.count_sent(now), self.sent.front().copied().unwrap_or(now));
+            let count = self.count_sent(now);
+            let oldest = self.sent.front().copied().unwrap_or(now);
             tokio::select! {
                 biased;
                 Some(command) = self.receiver.recv(), if count < SENT_MAX => break command,
@@ -318,7 +319,9 @@ mod tests {
     async fn a_voice_command_waits_behind_no_request_for_members() {
         let (commands, mut outbox) = Outbox::new();
         outbox.set_connected(true);
-        let (began, members, voice) = (Instant::now(), r#"{"op":8}"#, r#"{"d":{},"op":4}"#);
+        let began = Instant::now();
+        let members = r#"{"op":8}"#;
+        let voice = r#"{"d":{},"op":4}"#;
         for _ in 0..REQUESTS_UP_TO {
             commands.try_send(members.into()).unwrap();
             outbox.next().await;

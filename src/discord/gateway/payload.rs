@@ -83,7 +83,9 @@ fn may_be_deeper(json: &[u8], depth: usize) -> bool {
 
 /// Whether objects and arrays are nested deeper than `depth`. Exact.
 fn is_deeper(json: &[u8], depth: usize) -> bool {
-    let (mut now, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut now = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for &byte in json {
         if in_string {
             match byte {

@@ -219,7 +219,8 @@ impl DiscordRest {
         }
         let client =
             dial::client_for(base).timeout(limits.deadline).build().map_err(|_| RestError::Base)?;
-        let (free_at, clock) = (Mutex::new(None), DiscordClock::default());
+        let free_at = Mutex::new(None);
+        let clock = DiscordClock::default();
         Ok(Self { client, base: base.clone(), token, limits, free_at, clock })
     }
 

@@ -105,7 +105,8 @@ mod tests {
         let numbered = [r#"{"op":1,"d":7}"#, r#"{"op":1,"d":12345678901234567890}"#];
 
         for part in (1..40).chain([bytes.len()]) {
-            let (mut waiting, mut sent) = (BytesMut::new(), BytesMut::new());
+            let mut waiting = BytesMut::new();
+            let mut sent = BytesMut::new();
             let mut numbers = numbered.into_iter();
             for chunk in bytes.chunks(part) {
                 waiting.put_slice(chunk);

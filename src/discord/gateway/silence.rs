@@ -218,7 +218,8 @@ mod tests {
         let (mut watch, _) = at_rate(660);
         watch.round_trip = Duration::from_millis(500);
 
-        let (asked, ended) = (until(&mut watch, Ask).unwrap(), until(&mut watch, GiveUp).unwrap());
+        let asked = until(&mut watch, Ask).unwrap();
+        let ended = until(&mut watch, GiveUp).unwrap();
 
         assert_eq!((ended - asked, watch.is_urgent()), (12 * watch.round_trip, false));
     }

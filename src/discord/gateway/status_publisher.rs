@@ -153,7 +153,8 @@ impl StatusPublisher {
             last_disconnect: None,
             failed_identifies: 0,
         });
-        let (received, counters) = (ReceivedSequence::default(), EventCounters::new());
+        let received = ReceivedSequence::default();
+        let counters = EventCounters::new();
         (Self { status, begun: watch::Sender::default(), received, counters }, seen)
     }
 

@@ -161,7 +161,8 @@ mod tests {
     #[test]
     fn a_fence_applies_to_children_and_not_to_the_parent() {
         let above = Stop::new();
-        let (one, other) = (above.child(), above.child());
+        let one = above.child();
+        let other = above.child();
 
         one.fence();
         assert_eq!([&above, &one, &other].map(Stop::is_fenced), [false, true, false]);

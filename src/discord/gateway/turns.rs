@@ -97,9 +97,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hundred_shards_try_as_rarely_as_one_and_return_together() {
-        let (turns, back) = (ReconnectTurns::default(), Instant::now() + Duration::from_secs(61));
+        let turns = ReconnectTurns::default();
+        let back = Instant::now() + Duration::from_secs(61);
         let shard = async |_| {
-            let (mut own, mut refused) = (OwnTurn::new(Some(turns.clone())), 0);
+            let mut own = OwnTurn::new(Some(turns.clone()));
+            let mut refused = 0;
             own.count_attempt();
             loop {
                 own.comes(None).await;

@@ -79,7 +79,8 @@ mod tests {
     use super::{super::queue::WorkQueue, *};
 
     fn two_copies() -> ([GuildCopyId; 2], CleanupSchedule, Instant) {
-        let (queue, now) = (WorkQueue::default(), Instant::now());
+        let queue = WorkQueue::default();
+        let now = Instant::now();
         ([queue.new_copy(), queue.new_copy()], CleanupSchedule::new(now), now)
     }
 

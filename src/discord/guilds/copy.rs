@@ -81,8 +81,11 @@ impl GuildCopy {
                 is_standby,
             },
         );
-        let (sessions, committed, is_over) = (0, checkpoint, false);
-        let (taken, excused) = (checkpoint, Sequence::default());
+        let sessions = 0;
+        let committed = checkpoint;
+        let is_over = false;
+        let taken = checkpoint;
+        let excused = Sequence::default();
         let open = OpenSession {
             writer,
             id,

@@ -143,7 +143,8 @@ impl ShardCopy {
         if self.filled_up_to.is_none() {
             return Ok(());
         }
-        let (mut entries, mut rest) = (Vec::new(), &*records.bytes);
+        let mut entries = Vec::new();
+        let mut rest = &*records.bytes;
         while let Some((head, body, more)) = first_record(rest) {
             let sequence = head.sequence;
             let place = self.file.add(RecordHead { is_last: false, guild, ..head }, &[body])?;

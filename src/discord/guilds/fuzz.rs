@@ -51,7 +51,8 @@ fn compare(json: &str, value: &Value) {
     let Some(fields) = value.as_object() else { return assert_eq!(&parsed(json), value) };
     let is_plain =
         |name: &&String| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    let (mut node, mut expected) = (JsonNode::Raw(json), fields.clone());
+    let mut node = JsonNode::Raw(json);
+    let mut expected = fields.clone();
     for name in fields.keys().filter(is_plain) {
         compare(field(json, name).expect("the field is there"), &fields[name]);
         let _ = node.list(name);

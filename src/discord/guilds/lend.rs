@@ -210,7 +210,8 @@ impl ShardCopy {
         let mut bytes = Vec::new();
         let entries = self.index.before(guild, Sequence(u64::MAX)).to_vec();
         for entry in entries {
-            let (kind, sequence) = (entry.place.kind, entry.sequence);
+            let kind = entry.place.kind;
+            let sequence = entry.sequence;
             let head = RecordHead { kind, is_last: false, sequence, guild };
             let body = self.file.read(entry.place).inspect_err(|error| self.lose(guild, error));
             let Ok(body) = body else { return Ok(None) };

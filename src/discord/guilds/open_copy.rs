@@ -86,7 +86,8 @@ impl OpenCopy {
         file: io::Result<ShardCopy>,
         is_given_up: bool,
     ) -> io::Result<()> {
-        let (path, session) = (members::path(folder, self.shard), self.session.clone());
+        let path = members::path(folder, self.shard);
+        let session = self.session.clone();
         let mut members = MemberLists::open(self.shard, path, session, self.taken, self.is_standby);
         if is_given_up {
             members.clear();
@@ -376,7 +377,8 @@ impl OpenCopy {
         };
         copy.mend()?;
         let flushed = copy.flush()?;
-        let (now, committed) = (Instant::now(), copy.checkpoint());
+        let now = Instant::now();
+        let committed = copy.checkpoint();
         self.arrival = self.arrival.filter(|arrival| arrival.delays_checkpoint(now, flushed));
         let mut sequence = self.arrival.map_or(flushed, |arrival| flushed.min(arrival.position));
         if let Some(follower) = &mut self.follower {

@@ -81,7 +81,9 @@ impl GuildReader {
 
     /// Like [`Self::ready`], but empty if READY is among what the copy [lacks](Self::is_lacking). `None` if it is closed.
     pub async fn ready_or_empty(&self) -> Option<String> {
-        let (id, before, has_presences) = (READY, Sequence(u64::MAX), false);
+        let id = READY;
+        let before = Sequence(u64::MAX);
+        let has_presences = false;
         let ready =
             self.ask(|answer| GuildCopyWork::Guild { id, before, has_presences, answer }).await?;
         ready.or_else(|| self.is_lacking().then(String::new))

@@ -59,7 +59,8 @@ pub(super) struct ShardCopy {
 impl ShardCopy {
     /// Opens the file, or creates one.
     pub(super) fn open(path: &Path, shard: ShardId) -> io::Result<Self> {
-        let (mut index, mut session) = (Index::default(), SessionRecord::default());
+        let mut index = Index::default();
+        let mut session = SessionRecord::default();
         let mut position = Sequence::default();
         let shown = |kind| if kind == RecordKind::Session { usize::MAX } else { 0 };
         let file = RecordFile::open(path, shown, |head, place, body| {
@@ -82,7 +83,8 @@ impl ShardCopy {
             FileKind::Guilds.report_damage(shard, error);
         }
         let purge_at = index.has_gone().then(Instant::now);
-        let (committed, ripe) = (Sequence::default(), BTreeSet::new());
+        let committed = Sequence::default();
+        let ripe = BTreeSet::new();
         Ok(Self {
             shard,
             file,
@@ -420,7 +422,8 @@ impl ShardCopy {
                 continue;
             };
             for (entry, body) in entries.iter().zip(bodies) {
-                let (kind, sequence) = (entry.place.kind, entry.sequence);
+                let kind = entry.place.kind;
+                let sequence = entry.sequence;
                 let place =
                     file.add(RecordHead { kind, is_last: false, sequence, guild }, &[&body])?;
                 index.add(guild, IndexEntry { sequence, place });

@@ -115,7 +115,8 @@ impl VolatileParts {
     /// Takes the payload of a PRESENCE_UPDATE. If it is a new presence of the bot, returns that.
     pub(super) fn note_presence(&mut self, payload: &str, own: Option<u64>) -> Option<&str> {
         let data = checked_data(payload)?;
-        let (guild, user) = (id(data, "guild_id")?, user_of(data)?);
+        let guild = id(data, "guild_id")?;
+        let user = user_of(data)?;
         let presence = text(&without(data, &["guild_id"]));
         if Some(user) != own {
             self.put((guild, user), Some(&presence));
@@ -254,7 +255,8 @@ mod tests {
 
     #[test]
     fn the_shards_of_a_node_share_their_limits_and_small_guilds_and_new_messages_stay() {
-        let (mut busy, mut quiet) = (VolatileParts::default(), VolatileParts::default());
+        let mut busy = VolatileParts::default();
+        let mut quiet = VolatileParts::default();
         let presence = format!(r#"{{"status":"online","x":"{}"}}"#, "x".repeat(1 << 20));
         for user in 0..PRESENCE_BYTES_MAX as u64 >> 20 {
             busy.put((GuildId(1), user), Some(&presence));

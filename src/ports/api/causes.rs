@@ -34,7 +34,8 @@ pub struct Cause {
 /// Each cause once, the worst first.
 #[must_use]
 pub fn causes(view: &StatusView) -> Vec<Cause> {
-    let (warnings, all) = (warnings(view), all_troubles(view));
+    let warnings = warnings(view);
+    let all = all_troubles(view);
     let mut roots: Vec<_> =
         all.iter().filter(|trouble| !trouble.follows_from(&all, &view.paths)).collect();
     roots.sort_by_key(|trouble| (Reverse(trouble.level as u8), trouble.kind().urgency()));
@@ -104,8 +105,8 @@ impl Cause {
     /// Moves the figures of a crash loop from the text to the step, so that the bot's error stands between them.
     fn count_crashes(&mut self, view: &StatusView) -> Option<()> {
         let gateway = view.gateway.as_ref()?;
-        let (crashes, events) =
-            (gateway.copies.as_ref()?.crash_loop.as_ref()?, gateway.backlog.events);
+        let crashes = gateway.copies.as_ref()?.crash_loop.as_ref()?;
+        let events = gateway.backlog.events;
         let waiting = if events > 1 { format!(" {events} events wait.") } else { String::new() };
         self.text = crashes.summary();
         self.step = Some(format!("{}.{waiting} {}", crashes.rate(), self.step.as_ref()?));
@@ -114,7 +115,8 @@ impl Cause {
 }
 
 fn of_condition(condition: ReadinessCondition, view: &StatusView) -> Trouble {
-    let (ReadinessCondition { name, detail, .. }, node) = (condition, &view.node.name);
+    let ReadinessCondition { name, detail, .. } = condition;
+    let node = &view.node.name;
     let kind = TroubleKind::named(&name);
     let awaits_own_bot = || matches!(ConsumerWait::of(view), Some(ConsumerWait::OwnBot));
     let (kind, level, text) = match kind {
@@ -131,7 +133,8 @@ fn of_condition(condition: ReadinessCondition, view: &StatusView) -> Trouble {
 
 fn of_shards(view: &StatusView) -> Option<Trouble> {
     let health = view.health.filter(|health| health.ready_shards < health.total_shards)?;
-    let (missing, total) = (health.total_shards - health.ready_shards, health.total_shards);
+    let missing = health.total_shards - health.ready_shards;
+    let total = health.total_shards;
     // The shards of a new cluster wait until the bot has named its intents.
     let is_idle = |phase| matches!(phase, ShardPhase::Unassigned | ShardPhase::Elsewhere);
     let is_new = view.shards.iter().all(|shard| is_idle(shard.phase) && shard.session.is_none());
@@ -162,7 +165,8 @@ mod tests {
         let mut gateway = sample_gateway(1);
         gateway.bot_shards[0].status = BotShardStatus::Missing;
         gateway.backlog.events = 80;
-        let (hosts, last_error) = (vec!["a".to_owned()], Some("Error: no module".to_owned()));
+        let hosts = vec!["a".to_owned()];
+        let last_error = Some("Error: no module".to_owned());
         let crashes =
             CrashLoop { nodes: hosts.clone(), crashes: 7, seconds: 22, ..CrashLoop::default() };
         let crash_loop = Some(crashes.clone());

@@ -28,7 +28,8 @@ impl<'a> ConsumerWait<'a> {
     /// `None` if every group that events wait for has consumers that acknowledge events. A single slow handler is no
     /// problem as long as no other event waits.
     pub(super) fn of(view: &'a StatusView) -> Option<Self> {
-        let (consumers, events) = (view.consumers.as_ref()?, events_behind(view));
+        let consumers = view.consumers.as_ref()?;
+        let events = events_behind(view);
         let mut connected =
             consumers.groups.iter().filter(|group| group.required && group.consumers > 0);
         let stalled = connected.find_map(|group| {
@@ -56,7 +57,8 @@ impl<'a> ConsumerWait<'a> {
 
     fn describe(&self, consumers: &ConsumersView) -> String {
         let names: Vec<_> = missing(consumers).map(|group| group.name.as_str()).collect();
-        let (names, consumers_url) = (names.join(", "), &consumers.url);
+        let names = names.join(", ");
+        let consumers_url = &consumers.url;
         let waiting: usize = missing(consumers).map(|group| group.waiting).sum();
         let since = missing(consumers).filter_map(|group| group.absent_ms).max();
         let since = since.map(|ms| format!(" for {} s", ms / 1_000)).unwrap_or_default();
@@ -87,7 +89,8 @@ impl<'a> ConsumerWait<'a> {
 
 /// The condition. `None` if the node accepts no consumers.
 pub(super) fn consumers(view: &StatusView) -> Option<ReadinessCondition> {
-    let (consumers, wait) = (view.consumers.as_ref()?, ConsumerWait::of(view));
+    let consumers = view.consumers.as_ref()?;
+    let wait = ConsumerWait::of(view);
     Some(condition("consumers", wait.is_none(), || match &wait {
         Some(wait) => wait.describe(consumers),
         None => connected(consumers, view.gateway.as_ref().is_some_and(|gateway| gateway.serving)),

@@ -329,7 +329,8 @@ impl TryFrom<KvRequest> for KvOperation {
         let at = |key: String| KeyPath::new(namespace, key);
         Ok(match ask {
             KvAsk::Put { key, value, ttl_ms, expected } => {
-                let (value, condition) = (bytes(&value)?.into(), condition(expected)?);
+                let value = bytes(&value)?.into();
+                let condition = condition(expected)?;
                 Self::Put { path: at(key), value, ttl_ms, condition }
             }
             KvAsk::Delete { key, expected } => {
@@ -337,7 +338,8 @@ impl TryFrom<KvRequest> for KvOperation {
             }
             KvAsk::Increment { key, by, ttl_ms } => Self::Increment { path: at(key), by, ttl_ms },
             KvAsk::Score { key, member, change } => {
-                let (path, member) = (at(key), member.into());
+                let path = at(key);
+                let member = member.into();
                 match change {
                     ScoreChange::Add(by) => Self::AddScore { path, member, by },
                     ScoreChange::Set(score) => Self::SetScore { path, member, score },

@@ -168,7 +168,8 @@ fn flapping(view: &StatusView) -> Option<Trouble> {
 fn suspended_copies(view: &StatusView) -> Option<Trouble> {
     let found = || view.shards.iter().filter(|row| row.guilds_suspended);
     let nodes: BTreeSet<_> = found().filter_map(|row| row.node.as_deref()).collect();
-    let (shards, nodes) = (list(found())?, list_names(nodes.into_iter()));
+    let shards = list(found())?;
+    let nodes = list_names(nodes.into_iter());
     Some(Diagnosis::GuildsSuspended { nodes, shards }.trouble())
 }
 

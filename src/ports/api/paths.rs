@@ -69,7 +69,8 @@ impl PathProblemKind {
 
 impl fmt::Display for PathProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (node, peer) = (&self.node, self.peer.as_deref().unwrap_or_default());
+        let node = &self.node;
+        let peer = self.peer.as_deref().unwrap_or_default();
         let (host, remedy) = match self.kind {
             PathProblemKind::NoGateway => ("gateway", "take its shards"),
             PathProblemKind::NoApi => ("API", "send its REST requests"),

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn the_requests_of_nodes_add_up_and_the_clusters_count_does_not() {
-        let (mut view, mut other) = (sample_rest(), sample_rest());
+        let mut view = sample_rest();
+        let mut other = sample_rest();
         other.routes[1].statuses[0].status = 404;
 
         view.include(&other);

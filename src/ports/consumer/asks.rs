@@ -136,7 +136,8 @@ impl ConsumerConnection<'_> {
     }
 
     fn acknowledge(&self, deliveries: &[u64], error: Option<&str>) {
-        let (now, mut failed) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut failed = Vec::new();
         for some in deliveries.chunks(ACKS_A_LOCK) {
             let mut pool = self.hub.consumers.pool();
             for delivery in some {
@@ -260,8 +261,12 @@ impl ConsumerConnection<'_> {
             Err(problem) => return self.reply(Some(id), Err::<(), _>(problem)).await,
         };
         let options = RequestOptions { timeout: timeout.unwrap_or(TIMEOUT) };
-        let (id, event, data) = (id.to_owned(), message.event.clone(), message.data.to_owned());
-        let (me, outbox, consumers) = (self.id, self.outbox.clone(), self.hub.consumers.clone());
+        let id = id.to_owned();
+        let event = message.event.clone();
+        let data = message.data.to_owned();
+        let me = self.id;
+        let outbox = self.outbox.clone();
+        let consumers = self.hub.consumers.clone();
         self.begin(async move {
             let _place = place;
             let text = match whom {
@@ -290,7 +295,9 @@ impl ConsumerConnection<'_> {
             Ok(place) => place,
             Err(problem) => return self.reply(id, Err::<(), _>(problem)).await,
         };
-        let (me, outbox, consumers) = (self.id, self.outbox.clone(), self.hub.consumers.clone());
+        let me = self.id;
+        let outbox = self.outbox.clone();
+        let consumers = self.hub.consumers.clone();
         let id = id.map(RawValue::to_owned);
         self.begin(async move {
             let _place = place;

@@ -66,8 +66,10 @@ impl Consumers {
     /// groups get a copy of the events that arrive while they have a consumer, as long as they are fast enough.
     #[must_use]
     pub fn new(required: BTreeSet<Group>) -> Self {
-        let (groups, lines) = (Groups::new(required), Mutex::default());
-        let (memory_budget, rounds) = (MemoryBudget::default(), watch::Sender::new(0));
+        let groups = Groups::new(required);
+        let lines = Mutex::default();
+        let memory_budget = MemoryBudget::default();
+        let rounds = watch::Sender::new(0);
         Self(Arc::new(ConsumersState { groups, lines, memory_budget, rounds }))
     }
 
@@ -224,7 +226,8 @@ mod tests {
                 .unwrap();
             inbox
         };
-        let (_stuck, mut reads) = (connect(1), connect(2));
+        let _stuck = connect(1);
+        let mut reads = connect(2);
 
         for _ in 0..5 {
             consumers.tell_notice("{}");

@@ -207,7 +207,8 @@ impl Consumers {
 
     /// Sends a guild to the shard's consumers that don't have it. Its state is that before the event `before`.
     pub(super) async fn send_guild(&self, context: &Context, guild: GuildId, before: Sequence) {
-        let (shard, epoch) = (context.shard(), context.epoch());
+        let shard = context.shard();
+        let epoch = context.epoch();
         let holders = self.pool().holders(shard, context.cancelled());
         for (id, turn) in holders {
             let period = DeliveryPeriod { shard, epoch, turn };

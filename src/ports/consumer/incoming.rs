@@ -249,7 +249,8 @@ impl<'a> IncomingFrame<'a> {
             "request" => {
                 let timeout = self.timeout.map(Duration::from_millis);
                 if let Some(timeout) = timeout.filter(|timeout| *timeout > TIMEOUT_MAX) {
-                    let (asked, most) = (timeout.as_millis(), TIMEOUT_MAX.as_millis());
+                    let asked = timeout.as_millis();
+                    let most = TIMEOUT_MAX.as_millis();
                     return Err(format!("the timeout is {asked} ms; the maximum is {most} ms"));
                 }
                 ConsumerRequest::Request { message: self.message("request")?, timeout }
@@ -285,7 +286,8 @@ impl<'a> IncomingFrame<'a> {
         if !(1..=WINDOW_MAX).contains(&window) {
             return Err(format!("the window has {window} events; 1 to {WINDOW_MAX} are allowed"));
         }
-        let (notices, guilds) = (self.notices.unwrap_or(false), self.guilds.unwrap_or(false));
+        let notices = self.notices.unwrap_or(false);
+        let guilds = self.guilds.unwrap_or(false);
         Ok(ConsumerRequest::Subscribe { group, wanted, window, notices, guilds })
     }
 
@@ -376,7 +378,8 @@ impl<'a> IncomingFrame<'a> {
     fn answer(self) -> Result<ConsumerRequest<'a>, Malformed> {
         let kind = &*self.r#type;
         let id = self.id.ok_or_else(|| missing(kind, "id"))?;
-        let (id, receiver) = (part("id", id)?, self.receiver()?);
+        let id = part("id", id)?;
+        let receiver = self.receiver()?;
         let answer = match kind {
             "response" => Ok(self.data.unwrap_or(RawValue::NULL)),
             _ => Err(self.error.map_or_else(|| "no reason is given".to_owned(), words)),

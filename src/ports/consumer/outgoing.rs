@@ -99,7 +99,8 @@ impl RequestProblem {
 
 impl From<IpcError> for RequestProblem {
     fn from(error: IpcError) -> Self {
-        let (code, may_have_run) = (error.code(), error.may_have_run());
+        let code = error.code();
+        let may_have_run = error.may_have_run();
         Self { code, message: error.to_string(), may_have_run }
     }
 }
@@ -162,7 +163,8 @@ pub(super) fn call_cancelled(call: &Call) -> String {
 pub(super) fn event(handed: &Handed) -> String {
     let DeliverableEvent { event, shard, session, sequence, epoch, redelivered, .. } =
         &handed.offer.deliverable;
-    let (number, name) = (handed.offer.number, json(&event.name()));
+    let number = handed.offer.number;
+    let name = json(&event.name());
     let redelivered = *redelivered || handed.again;
     let data = event.data().unwrap_or("null");
     format!(
@@ -220,7 +222,8 @@ pub(super) fn shards_gone(shards: &[ShardId]) -> String {
 
 /// A notice about a shard.
 pub(super) fn notice(context: &Context, notice: &Notice) -> String {
-    let (shard, session) = (context.shard(), context.session());
+    let shard = context.shard();
+    let session = context.session();
     let mut told = serde_json::json!({ "type": "notice", "shard": shard, "session": session });
     if let (Some(told), serde_json::Value::Object(more)) = (told.as_object_mut(), notice.to_json())
     {

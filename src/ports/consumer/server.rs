@@ -99,14 +99,16 @@ impl ConsumerServer {
     }
 
     pub fn start_on(listener: OpenPort) -> Self {
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let shared = Arc::new(SharedServer {
             services: OnceLock::new(),
             places: Arc::new(Semaphore::new(CONSUMERS_MAX)),
             stop: stop.clone(),
             tasks: tasks.clone(),
         });
-        let (serving, stopped) = (Arc::clone(&shared), stop.clone());
+        let serving = Arc::clone(&shared);
+        let stopped = stop.clone();
         let places = ConnectionPlaces::new(OPENING_MAX, || traffic::refused("silent"));
         let connections = tasks.clone();
         tasks.spawn(async move {
@@ -170,7 +172,8 @@ fn admit(shared: &Arc<SharedServer>, mut request: Request<Incoming>) -> Response
             "256 consumers are connected, which is the maximum",
         );
     };
-    let (upgrade, server) = (hyper::upgrade::on(&mut request), Arc::clone(shared));
+    let upgrade = hyper::upgrade::on(&mut request);
+    let server = Arc::clone(shared);
     shared.tasks.spawn(async move {
         let Some(NodeServices { hub, calls, workers }) = server.services.get() else { return };
         if let Ok(upgraded) = upgrade.await {

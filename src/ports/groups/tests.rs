@@ -140,7 +140,8 @@ fn an_event_waits_for_a_required_group_and_is_handled_once_it_is_acknowledged() 
 #[test]
 fn every_group_gets_an_event_and_one_consumer_of_each() {
     let mut pool = pool(&["bot"]);
-    let (one, two) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "bot"));
+    let one = join(&mut pool, 1, "bot");
+    let two = join(&mut pool, 2, "bot");
     let audit = join(&mut pool, 3, "audit");
 
     let mut event = give(&mut pool, 0);
@@ -160,7 +161,8 @@ fn every_group_gets_an_event_and_one_consumer_of_each() {
 #[test]
 fn shards_are_spread_evenly_and_each_stays_with_its_consumer() {
     let mut pool = pool(&["bot"]);
-    let (one, two) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "bot"));
+    let one = join(&mut pool, 1, "bot");
+    let two = join(&mut pool, 2, "bot");
     let mut whose = BTreeMap::new();
     for shard in [0, 2, 4, 6, 0, 2, 4, 6] {
         give(&mut pool, shard);
@@ -201,7 +203,8 @@ fn events_of_a_consumer_that_leaves_go_to_others_in_order_and_sent_ones_are_mark
 #[test]
 fn an_event_waits_after_the_last_consumer_leaves_only_in_a_required_group() {
     let mut pool = pool(&["bot"]);
-    let (bot, audit) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "audit"));
+    let bot = join(&mut pool, 1, "bot");
+    let audit = join(&mut pool, 2, "audit");
     let mut event = give(&mut pool, 0);
     assert_eq!([taken(&mut pool, bot).len(), taken(&mut pool, audit).len()], [1, 1]);
 
@@ -238,7 +241,8 @@ fn a_shard_that_stops_leaves_unsent_events_to_its_next_owner() {
 fn withdrawing_an_event_forgets_it_and_returns_the_consumer_that_had_it() {
     let mut pool = pool(&["bot"]);
     let bot = join(&mut pool, 1, "bot");
-    let (sent, unsent) = (give(&mut pool, 0), give(&mut pool, 0));
+    let sent = give(&mut pool, 0);
+    let unsent = give(&mut pool, 0);
     assert!(pool.take(bot, now()).is_some());
 
     assert_eq!(pool.withdraw(sent.number()), [bot]);
@@ -305,7 +309,8 @@ fn a_group_speaks_with_one_voice() {
 fn a_consumer_that_subscribes_again_keeps_its_events() {
     let mut pool = pool(&["audit"]);
     let audit = join(&mut pool, 1, "audit");
-    let (mut sent, mut unsent) = (give(&mut pool, 0), give(&mut pool, 0));
+    let mut sent = give(&mut pool, 0);
+    let mut unsent = give(&mut pool, 0);
     assert!(pool.take(audit, now()).is_some());
 
     join(&mut pool, 1, "audit");
@@ -320,7 +325,8 @@ fn a_consumer_that_subscribes_again_keeps_its_events() {
 fn a_consumer_that_unsubscribes_finishes_its_sent_events_and_the_rest_go_to_others() {
     let mut pool = pool(&["bot"]);
     let one = join(&mut pool, 1, "bot");
-    let (mut sent, unsent) = (give(&mut pool, 0), give(&mut pool, 0));
+    let mut sent = give(&mut pool, 0);
+    let unsent = give(&mut pool, 0);
     assert!(pool.take(one, now()).is_some());
     let two = join(&mut pool, 2, "bot");
 
@@ -337,8 +343,10 @@ fn a_consumer_that_unsubscribes_finishes_its_sent_events_and_the_rest_go_to_othe
 fn a_group_that_no_event_waits_for_holds_up_nothing_and_is_told_what_it_missed() {
     const EVENT: usize = 1024 * 1024;
     let raw = Arc::new("x".repeat(EVENT));
-    let (mut pool, began) = (pool(&["bot"]), now());
-    let (bot, onlooker) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "onlooker"));
+    let mut pool = pool(&["bot"]);
+    let began = now();
+    let bot = join(&mut pool, 1, "bot");
+    let onlooker = join(&mut pool, 2, "onlooker");
     let count = 2 * COPIES_BYTES_MAX / EVENT;
 
     for _ in 0..count {
@@ -397,8 +405,10 @@ fn a_copy_waits_for_the_last_one_of_its_guild_and_for_no_other() {
 #[test]
 fn a_copy_is_missed_only_where_no_other_node_offers_it_again() {
     let mut pool = pool(&["bot"]);
-    let (bot, audit) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "audit"));
-    let (handled, unhandled) = (give(&mut pool, 0), give(&mut pool, 0));
+    let bot = join(&mut pool, 1, "bot");
+    let audit = join(&mut pool, 2, "audit");
+    let handled = give(&mut pool, 0);
+    let unhandled = give(&mut pool, 0);
     assert_eq!(taken(&mut pool, bot).len(), 2);
     assert!(pool.acknowledge(bot, handled.number(), None, now()).is_some());
 
@@ -411,7 +421,8 @@ fn a_copy_is_missed_only_where_no_other_node_offers_it_again() {
 
 #[test]
 fn a_group_that_stops_the_bot_is_known_with_its_time() {
-    let (mut pool, began) = (pool(&["bot"]), now());
+    let mut pool = pool(&["bot"]);
+    let began = now();
     let after = |seconds| began + Duration::from_secs(seconds);
     let stands = |pool: &Pool, at| {
         let standing = pool.standing(after(at)).remove(&group("bot")).expect("it is required");

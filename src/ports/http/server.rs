@@ -118,7 +118,8 @@ impl HttpServer {
 
     fn listen(&self, kind: ConnectionKind, mut listener: Listener) {
         let routes = self.routes.clone();
-        let (stop, tasks) = (self.stop.clone(), self.tasks.clone());
+        let stop = self.stop.clone();
+        let tasks = self.tasks.clone();
         self.tasks.spawn(vital("the HTTP port", async move {
             let evicted = || metrics::counter!("apolo_http_evicted_total").increment(1);
             let places = ConnectionPlaces::new(CONNECTIONS_MAX, evicted);
@@ -126,7 +127,8 @@ impl HttpServer {
                 match unless(&stop, listener.accept()).await {
                     Some(Ok((stream, caller))) => {
                         let Some(place) = unless(&stop, places.take()).await else { return };
-                        let (routes, stop) = (routes.clone(), stop.clone());
+                        let routes = routes.clone();
+                        let stop = stop.clone();
                         tasks.spawn(async move {
                             let gone = place.must_go.clone();
                             let busy = place.busy.clone();
@@ -185,7 +187,8 @@ async fn serve<S>(
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(caller.kind());
-        let (working, answer) = (busy.begin(), routes.call(request));
+        let working = busy.begin();
+        let answer = routes.call(request);
         async move {
             let mut answer = answer.await;
             drop(working);

@@ -53,7 +53,8 @@ pub(super) fn bounded(routes: Router<Shared>, most: usize, refused: StatusCode) 
         let Some(length) = length.filter(|length| *length > most as u64) else {
             return next.run(request).await;
         };
-        let (mut body, mut seen) = (request.into_body().into_data_stream(), 0);
+        let mut body = request.into_body().into_data_stream();
+        let mut seen = 0;
         while seen < BODY_READ_MAX
             && let Some(Ok(part)) = body.next().await
         {

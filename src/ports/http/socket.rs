@@ -62,7 +62,8 @@ impl ApiSocket {
     /// directory's lock, so no running process can be using it.
     pub(super) fn bind(dir: &Path) -> io::Result<Self> {
         const NEW: &str = "apolo.sock.new";
-        let (new, path) = (dir.join(NEW), dir.join(SOCKET_FILE));
+        let new = dir.join(NEW);
+        let path = dir.join(SOCKET_FILE);
         match fs::remove_file(&new) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

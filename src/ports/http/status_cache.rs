@@ -47,7 +47,8 @@ impl StatusCache {
             return Arc::clone(snapshot);
         }
         let mut view = source.survey().await;
-        let (ready, causes) = (readiness(&view), causes(&view));
+        let ready = readiness(&view);
+        let causes = causes(&view);
         let rows = std::mem::take(&mut view.shards);
         let known = last.as_ref().map_or(&[][..], |(_, snapshot)| &snapshot.rows);
         let rows = rows.into_iter().enumerate().map(|(nth, row)| match known.get(nth) {

@@ -86,8 +86,8 @@ async fn events(
     };
     let timeline = shared.source.timeline();
     if !wants_stream(&headers) {
-        let (forgotten, mut entries) =
-            (timeline.forgotten_since(wanted.since), timeline.since(wanted.since));
+        let forgotten = timeline.forgotten_since(wanted.since);
+        let mut entries = timeline.since(wanted.since);
         entries.retain(|entry| wanted.wants(entry));
         let mut response = Json(entries).into_response();
         if forgotten > 0 {
@@ -103,7 +103,8 @@ async fn events(
         let mut last = timeline.last();
         loop {
             last.borrow_and_update();
-            let (forgotten, entries) = (timeline.forgotten_since(seen), timeline.since(seen));
+            let forgotten = timeline.forgotten_since(seen);
+            let entries = timeline.since(seen);
             if let Some(newest) = entries.last() {
                 seen = newest.id;
                 let gap = (forgotten > 0)
@@ -298,7 +299,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_second_of_all_readers_costs_one_look() {
-        let (source, status_cache) = (Arc::new(Counted::default()), StatusCache::default());
+        let source = Arc::new(Counted::default());
+        let status_cache = StatusCache::default();
         let reader =
             || StatusReader::new(Arc::clone(&source) as Arc<dyn Source>, status_cache.clone());
         let mut readers: Vec<_> = (0..STREAMS_MAX).map(|_| reader()).collect();

@@ -61,7 +61,8 @@ pub fn free_port(port: u16) -> io::Result<u16> {
 impl OpenPort {
     /// Listens on another port than that of `taken`, and says so.
     pub async fn instead_of(taken: SocketAddr, name: &str, why: &str) -> io::Result<Self> {
-        let (ip, from) = (taken.ip(), taken.port());
+        let ip = taken.ip();
+        let from = taken.port();
         let ports = ELSEWHERE.step_by(10).map(|port| port + from % 10).chain([0]);
         let addresses: Vec<_> = ports.map(|port| SocketAddr::new(ip, port)).collect();
         let port = Self::from(TcpListener::bind(&addresses[..]).await?);

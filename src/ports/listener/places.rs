@@ -149,7 +149,8 @@ impl ConnectionPlaces {
     }
 
     fn place(&self, free: OwnedSemaphorePermit) -> ConnectionPlace {
-        let (must_go, busy) = (CancellationToken::new(), Busy::default());
+        let must_go = CancellationToken::new();
+        let busy = Busy::default();
         let mut taken = lock(&self.taken);
         let number = taken.next;
         taken.next += 1;
@@ -177,7 +178,8 @@ mod tests {
     #[tokio::test]
     async fn the_oldest_gives_way_and_a_free_place_is_used_first() {
         let places = ConnectionPlaces::new(2, || {});
-        let (first, second) = (places.take().await, places.take().await);
+        let first = places.take().await;
+        let second = places.take().await;
         drop(first);
         let third = places.take().await;
         assert!(!second.must_go.is_cancelled());
@@ -194,7 +196,8 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_waits_for_a_change_is_closed_last() {
         let places = ConnectionPlaces::new(2, || {});
-        let (first, second) = (places.take().await, places.take().await);
+        let first = places.take().await;
+        let second = places.take().await;
         let working = first.busy.begin();
 
         assert!(Box::pin(places.take()).as_mut().now_or_never().is_none());
@@ -217,9 +220,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_has_time_for_its_request_before_it_gives_way() {
-        let (grace, began) = (Duration::from_secs(2), Instant::now());
+        let grace = Duration::from_secs(2);
+        let began = Instant::now();
         let places = ConnectionPlaces::new(2, || {}).with_grace(grace);
-        let (first, second) = (places.take().await, places.take().await);
+        let first = places.take().await;
+        let second = places.take().await;
         let mut third = Box::pin(places.take());
         assert!(third.as_mut().now_or_never().is_none() && !first.must_go.is_cancelled());
         let _working = first.busy.begin();
@@ -238,7 +243,8 @@ mod tests {
         let places = ConnectionPlaces::new(2, || {}).with_grace(grace);
         let first = places.take().await;
         tokio::time::advance(grace / 2).await;
-        let (second, opened) = (places.take().await, Instant::now());
+        let second = places.take().await;
+        let opened = Instant::now();
         let mut third = Box::pin(places.take());
         assert!(third.as_mut().now_or_never().is_none());
         let _working = first.busy.begin();

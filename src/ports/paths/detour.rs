@@ -119,7 +119,8 @@ impl Paths {
 
     pub(super) fn serve_detours(&self) {
         // The transport's own threads also renew the lease, so events must not pass through them.
-        let (paths, bots) = (self.clone(), runtime::Handle::current());
+        let paths = self.clone();
+        let bots = runtime::Handle::current();
         self.transport.register(Protocol::Detour, move |_, _, stream| {
             bots.spawn(paths.clone().accept(stream));
             async {}

@@ -65,7 +65,8 @@ mod tests {
 
     /// The line at each of these seconds, for one lost node and another one.
     fn lines<const N: usize>(others: [(u64, Contact); N]) -> [Line; N] {
-        let (mut watch, start) = (LineWatch::default(), Instant::now());
+        let mut watch = LineWatch::default();
+        let start = Instant::now();
         others.map(|(second, other)| {
             watch.observe(&[Lost, other], start + Duration::from_secs(second))
         })

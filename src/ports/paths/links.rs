@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn only_lasting_faults_are_reported_and_they_do_not_flap() {
-        let (mut watch, start) = (LinkWatch::new(Profile::Lan), Instant::now());
+        let mut watch = LinkWatch::new(Profile::Lan);
+        let start = Instant::now();
         let mut at = |second, ms: Option<u64>| {
             let seen = [(NodeId(2), ms.map(Duration::from_millis))];
             watch.observe(seen, start + Duration::from_secs(second)).pop().map(|(_, fault)| fault)

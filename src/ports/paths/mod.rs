@@ -119,7 +119,8 @@ impl Paths {
         let request = self.write(&PathNews { own: self.own(), others: Vec::new() });
         let answer = self.transport.request(voter, Protocol::Paths, &request, EXCHANGE_EVERY).await;
         let PathNews { own, others } = self.read(voter, &answer.ok()?)?;
-        let (mut known, now) = (self.known(), Instant::now());
+        let mut known = self.known();
+        let now = Instant::now();
         known.direct.insert(voter, (now, own));
         known.passed_on.insert(voter, (now, others));
         Some(())
@@ -139,7 +140,8 @@ impl Paths {
     /// Whether this node or one of the `running` ones reaches Discord. Probes it unless one has just heard it. The others
     /// probe when this one reports a loss.
     pub(crate) fn line(&self, running: impl Iterator<Item = NodeId>) -> Line {
-        let (reports, details) = (self.reports(), self.gateway_details());
+        let reports = self.reports();
+        let details = self.gateway_details();
         let me = self.transport.identity().node;
         let contact = |node: NodeId| {
             let paths = reports.get(&node).map(|report| [report.gateway, report.api]);
@@ -221,7 +223,8 @@ impl Paths {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownPaths> {
-        let (mut known, now) = (self.known.lock().unpoisoned(), Instant::now());
+        let mut known = self.known.lock().unpoisoned();
+        let now = Instant::now();
         known.direct.retain(|_, (at, _)| now < *at + KEPT_FOR);
         known.details.retain(|_, (at, _)| now < *at + KEPT_FOR);
         known.passed_on.retain(|_, (at, _)| now < *at + KEPT_FOR);

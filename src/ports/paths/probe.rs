@@ -72,7 +72,8 @@ mod tests {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let serve = async {
             loop {
-                let (mut stream, mut head) = (listener.accept().await.unwrap().0, [0; 1_024]);
+                let mut stream = listener.accept().await.unwrap().0;
+                let mut head = [0; 1_024];
                 stream.peek(&mut head).await.unwrap();
                 if upgrades && head.starts_with(b"GET") {
                     tokio_websockets::ServerBuilder::new().accept(stream).await.unwrap();

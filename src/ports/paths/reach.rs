@@ -185,7 +185,8 @@ impl DiscordPath {
 
     /// Completes when a loss of the host becomes urgent, after this call.
     pub fn urgent_loss(&self) -> impl Future<Output = ()> + use<> {
-        let (mut evidence, mut was_urgent) = (self.evidence.subscribe(), self.detail().is_urgent);
+        let mut evidence = self.evidence.subscribe();
+        let mut was_urgent = self.detail().is_urgent;
         async move {
             let has_begun = |evidence: &Evidence| {
                 let is_urgent = evidence.detail(Instant::now()).is_urgent;
@@ -245,7 +246,8 @@ impl DiscordPath {
         loop {
             self.doubts.notified().await;
             let mut probes = FuturesUnordered::new();
-            let (began, mut last) = (Instant::now(), None::<Instant>);
+            let began = Instant::now();
+            let mut last = None::<Instant>;
             let took = loop {
                 let now = Instant::now();
                 let pause = self.evidence.borrow().pause(now);
@@ -268,7 +270,8 @@ impl DiscordPath {
     }
 
     fn note_answer(&self, took: Duration) {
-        let (now, is_late) = (Instant::now(), took >= LATE_FROM);
+        let now = Instant::now();
+        let is_late = took >= LATE_FROM;
         if is_late && self.evidence.borrow().lateness(now).is_none() {
             warn!(?took, "Discord is reached, but slowly; `apolo doctor` checks the name server");
         }
@@ -289,7 +292,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_host_is_probed_only_in_doubt_and_confirms_nothing_just_after_an_outage() {
-        let (path, probes, is_up) = (DiscordPath::default(), Cell::new(0), Cell::new(false));
+        let path = DiscordPath::default();
+        let probes = Cell::new(0);
+        let is_up = Cell::new(false);
         let probe = || {
             probes.set(probes.get() + 1);
             ready(is_up.get())
@@ -320,7 +325,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_host_that_answers_late_is_lost_only_once_and_again_when_it_is_silent() {
-        let (path, is_up) = (DiscordPath::default(), Cell::new(true));
+        let path = DiscordPath::default();
+        let is_up = Cell::new(true);
         let probe = async || {
             sleep(Duration::from_millis(5_050)).await;
             is_up.get()
@@ -385,7 +391,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_shard_without_a_connection_makes_two_missed_probes_an_urgent_loss() {
-        let (path, began) = (DiscordPath::default(), Instant::now());
+        let path = DiscordPath::default();
+        let began = Instant::now();
         path.note_traffic();
         path.set_urgent(true);
         path.doubt();

@@ -54,7 +54,8 @@ pub(super) fn problems(
     let confirms = |reach: fn(&PathReport) -> Reach| {
         reports.values().any(|report| reach(report) == Reach::Confirmed)
     };
-    let (has_gateway, has_api) = (confirms(|report| report.gateway), confirms(|report| report.api));
+    let has_gateway = confirms(|report| report.gateway);
+    let has_api = confirms(|report| report.api);
     let mut add = |is_own: bool, problem: PathProblem| {
         found.insert((!is_own, problem.kind, problem.node.clone(), problem.peer.clone()), problem);
     };
@@ -64,7 +65,9 @@ pub(super) fn problems(
             (PathProblemKind::NoApi, report.api, has_api),
         ] {
             if reach == Reach::Lost {
-                let (node, peer, round_trip_ms) = (name(*id), None, None);
+                let node = name(*id);
+                let peer = None;
+                let round_trip_ms = None;
                 add(*id == me, PathProblem { kind, node, peer, round_trip_ms, others_reach });
             }
         }

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn a_node_that_has_not_noticed_an_outage_yet_is_no_witness() {
-        let (mut losses, start) = (UrgentLosses::default(), Instant::now());
+        let mut losses = UrgentLosses::default();
+        let start = Instant::now();
         let mut witnesses = |second, is_urgent, heard_ms_ago| {
             let lost = GatewayDetail { is_urgent, heard_ms_ago: None };
             let other = GatewayDetail { is_urgent: false, heard_ms_ago };

@@ -85,7 +85,8 @@ impl<'a> GatewayConnection<'a> {
         self.socket.is_starting = self.accepted.is_starting;
         let file = self.dispatched.as_ref().and_then(DispatchFile::name);
         self.socket.write(frames::gateway_hello(self.accepted.is_starting, file));
-        let (mut within, mut working) = (TOKEN_WITHIN, None);
+        let mut within = TOKEN_WITHIN;
+        let mut working = None;
         loop {
             let first = self.first_payload(Instant::now() + within).await?;
             if let Some(file) = &mut self.dispatched {
@@ -192,7 +193,8 @@ impl<'a> GatewayConnection<'a> {
         identify: Identify,
     ) -> Result<(BotProcess, Option<IdentifyFields>), BotDisconnect> {
         let gateway = self.gateway;
-        let (intents, fields) = (identify.intents(), identify.fields());
+        let intents = identify.intents();
+        let fields = identify.fields();
         let allowed = if gateway.verdicts.is_some() { intents } else { gateway.intents() };
         let bot_shard = admission::check_bot_shard(&identify, allowed)
             .map_err(|refusal| self.refused(refusal))?;
@@ -225,7 +227,8 @@ impl<'a> GatewayConnection<'a> {
     fn add_client(&mut self, process: &BotProcess) {
         // The connection's last session leaves first, or it would count as another client.
         self.client = None;
-        let (gateway, answers) = (self.gateway, &self.socket.answers);
+        let gateway = self.gateway;
+        let answers = &self.socket.answers;
         let has_backlog = !gateway.relay.backlogs().time().is_zero();
         self.client = (self.accepted.start.zip(self.accepted.origin))
             .and_then(|named| gateway.supervised.add_client(named, process, answers, has_backlog));
@@ -240,7 +243,8 @@ impl<'a> GatewayConnection<'a> {
         needs_ready: bool,
         fields: &mut Option<IdentifyFields>,
     ) -> Result<bool, BotDisconnect> {
-        let (gateway, bot_shard) = (self.gateway, process.bot_shard);
+        let gateway = self.gateway;
+        let bot_shard = process.bot_shard;
         if let Some(client) = self.client.as_ref().filter(|client| client.role.is_extra())
             && (!client.role.has_rival() || self.may_displace(&process))
         {
@@ -309,7 +313,8 @@ impl<'a> GatewayConnection<'a> {
     async fn resume(&mut self, ticket: &OwnTicket, resume: Resume) -> Result<u64, BotDisconnect> {
         let sequence = resume.seq.unwrap_or_default();
         if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
-            let (session, claims) = (SessionId(session), self.gateway.relay.claims());
+            let session = SessionId(session);
+            let claims = self.gateway.relay.claims();
             let own = claims.granted().find(|claim| claim.process.session == session);
             self.wanted = own.map(|claim| claim.process.bot_shard);
             self.meanwhile(ticket.resume(session, sequence)).await?;
@@ -340,11 +345,15 @@ impl<'a> GatewayConnection<'a> {
     /// Waits until the ticket has a claim, or can't get one.
     async fn claim(&mut self, ticket: &OwnTicket) -> Result<Turn, BotDisconnect> {
         let role = self.client.as_ref().map(|client| client.role.clone());
-        let (relay, ticket) = (&self.gateway.relay, ticket.ticket);
-        let (supervised, start) = (&self.gateway.supervised, self.accepted.start);
+        let relay = &self.gateway.relay;
+        let ticket = ticket.ticket;
+        let supervised = &self.gateway.supervised;
+        let start = self.accepted.start;
         let granted = async {
-            let (mut changes, began) = (relay.claim_changes(), Instant::now());
-            let (mut logged, mut warning) = (None, None);
+            let mut changes = relay.claim_changes();
+            let began = Instant::now();
+            let mut logged = None;
+            let mut warning = None;
             loop {
                 let claims = relay.claims();
                 if role.as_ref().is_some_and(|role| role.gives_way_among(&claims)) {
@@ -358,7 +367,8 @@ impl<'a> GatewayConnection<'a> {
                     let turn = claim.cloned().map_or(Turn::Identify, Turn::Claim);
                     return if is_lost { Err(BotDisconnect::Stopping) } else { Ok(turn) };
                 };
-                let (bot_shard, request) = (waiter.process.bot_shard, claims.request_of(waiter));
+                let bot_shard = waiter.process.bot_shard;
+                let request = claims.request_of(waiter);
                 if logged.replace(request) != Some(request) && request == ClaimRequest::Spare {
                     let is_paused = waiter.request == ClaimRequest::Takeover;
                     info!(%bot_shard, is_paused, "a process of the bot waits until the one that has its shard ends");
@@ -421,7 +431,8 @@ impl<'a> GatewayConnection<'a> {
     /// Waits for `work`, and answers heartbeats in the meantime. Fails if the process may get no claim.
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BotDisconnect> {
         tokio::pin!(work);
-        let (mut check_interval, mut had_lease) = (interval(CHECK_EVERY), Instant::now());
+        let mut check_interval = interval(CHECK_EVERY);
+        let mut had_lease = Instant::now();
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.check_bar()?;

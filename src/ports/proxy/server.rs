@@ -112,7 +112,8 @@ impl Server {
         token: Token,
         port: RestPort,
     ) -> Result<Self, RefusedUrl> {
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let is_member = watch::Sender::new(false);
         let gateway = Arc::new(OnceLock::new());
         let known = Arc::clone(&gateway);
@@ -139,10 +140,12 @@ impl Server {
             tasks: tasks.clone(),
         };
         let shared = Arc::new(shared);
-        let (serving, stopped) = (Arc::clone(&shared), stop.clone());
+        let serving = Arc::clone(&shared);
+        let stopped = stop.clone();
         // These connections watch `stop` themselves, so that they can finish their requests.
         let requests = TaskTracker::new();
-        let (listener, connections) = (listener.into(), requests.clone());
+        let listener = listener.into();
+        let connections = requests.clone();
         tasks.spawn(async move {
             let serve = |stream, busy| serve(stream, Arc::clone(&serving), busy);
             let listening =
@@ -171,7 +174,8 @@ impl Server {
 
     /// Completes when the port has stopped, and its last requests have their answers.
     pub fn requests_finished(&self) -> impl Future<Output = ()> + use<> {
-        let (stop, requests) = (self.stop.clone(), self.requests.clone());
+        let stop = self.stop.clone();
+        let requests = self.requests.clone();
         async move {
             stop.cancelled().await;
             requests.close();
@@ -278,7 +282,8 @@ async fn serve_requests(
     busy: Busy,
 ) {
     let service = service_fn(|request| {
-        let (shared, working) = (Arc::clone(&shared), busy.begin());
+        let shared = Arc::clone(&shared);
+        let working = busy.begin();
         async move {
             let answer = shared.answer(request, from).await;
             drop(working);
@@ -344,10 +349,13 @@ impl EndpointState {
         let start = start.filter(|start| self.rest.port.supervised.knows(*start));
         let origin = origin_of(&request);
         let is_starting = parameter(&request, "apolo_starting").is_some();
-        let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
+        let upgrade = hyper::upgrade::on(&mut request);
+        let shared = Arc::clone(self);
         self.tasks.spawn(async move {
             if let Ok(upgraded) = upgrade.await {
-                let (busy, stop, refusals) = (&place.busy, &shared.stop, &shared.rest.last_refusal);
+                let busy = &place.busy;
+                let stop = &shared.stop;
+                let refusals = &shared.rest.last_refusal;
                 let accepted = Accepted {
                     compression,
                     url,
@@ -390,7 +398,8 @@ impl EndpointState {
             Ok(place) => place,
             Err(why) => return refuse(StatusCode::SERVICE_UNAVAILABLE, why),
         };
-        let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
+        let upgrade = hyper::upgrade::on(&mut request);
+        let shared = Arc::clone(self);
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
             if let (Ok(upgraded), Some(gateway)) = (upgrade.await, shared.gateway.get()) {
                 Box::pin(own_api::serve(gateway, TokioIo::new(upgraded))).await;

@@ -21,10 +21,12 @@ const VERSION: u8 = 1;
 impl Relay {
     /// Saves the time for as long as any process of the bot gets events. Runs until the relay is stopped.
     pub async fn save_served_times(self, data_dir: PathBuf) {
-        let (mut states, mut has_warned) = (self.state_changes(), false);
+        let mut states = self.state_changes();
+        let mut has_warned = false;
         let saving = async {
             while states.wait_for(|state| is_served(state)).await.is_ok() {
-                let (path, now) = (data_dir.join(LAST_SERVED), self.backlogs().discords_time());
+                let path = data_dir.join(LAST_SERVED);
+                let now = self.backlogs().discords_time();
                 let due = self.beat().next(SERVED_SAVED_EVERY);
                 let saved = on_own_thread(move || save(&path, now)).await;
                 if let Err(error) = &saved
@@ -62,7 +64,8 @@ mod tests {
     #[test]
     fn the_last_saved_time_is_loaded_and_an_empty_file_has_none() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, now) = (folder.path().join(LAST_SERVED), UnixMillis::now());
+        let path = folder.path().join(LAST_SERVED);
+        let now = UnixMillis::now();
         fs::write(&path, "").unwrap();
         assert_eq!(load(folder.path()), None);
 

@@ -116,7 +116,8 @@ impl Link {
         let outgoing = keeps_open.downgrade();
         let routes = Arc::new(Routes(Mutex::new(Some(HashMap::new()))));
         let retired = Arc::new(OnceLock::new());
-        let (known, opened) = (Arc::clone(&routes), Arc::clone(&retired));
+        let known = Arc::clone(&routes);
+        let opened = Arc::clone(&retired);
         tokio::spawn(async move {
             let (stream, is_detour) = match transport.open(node, protocol, OPEN_WITHIN).await {
                 Ok(stream) => (Some(stream), false),
@@ -340,14 +341,17 @@ mod tests {
 
     #[test]
     fn a_retired_stream_keeps_a_channel_until_its_start_has_had_time_to_arrive() {
-        let (opened, (replies, _inbox)) = (Instant::now(), Outlet::alone());
+        let opened = Instant::now();
+        let (replies, _inbox) = Outlet::alone();
         let route = Route { replies, stage: RouteStage::Replaceable(opened) };
         let routes = Routes(Mutex::new(Some(HashMap::from([(1, route)]))));
         let stays_at = |now| {
             routes.end_replaceable(now);
             routes.lock().as_ref().unwrap().contains_key(&1)
         };
-        let (ready, guilds, after) = (String::new(), Vec::new(), Checkpoint::default());
+        let ready = String::new();
+        let guilds = Vec::new();
+        let after = Checkpoint::default();
         routes.route((1, Some(ToEntry::Listed(Listing { ready, guilds, after, is_whole: true }))));
         let started = opened + Duration::from_secs(30);
         assert!(stays_at(started));
@@ -364,7 +368,8 @@ mod tests {
         let all = sent.iter().fold(Vec::new(), append);
 
         for frame_bytes in [3, 1_000, FRAME_BYTES] {
-            let (mut bytes, mut got) = (Vec::new(), Vec::<String>::new());
+            let mut bytes = Vec::new();
+            let mut got = Vec::<String>::new();
             for frame in all.chunks(frame_bytes) {
                 bytes.extend_from_slice(frame);
                 split(&mut bytes, |message| got.push(message)).unwrap();

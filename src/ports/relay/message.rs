@@ -147,7 +147,8 @@ mod tests {
     #[test]
     fn messages_have_the_bytes_that_other_versions_read() {
         let at = |sequence| Checkpoint { session: SessionNumber(2), sequence: Sequence(sequence) };
-        let (guild, text) = (GuildId(300), || "{}".to_owned());
+        let guild = GuildId(300);
+        let text = || "{}".to_owned();
         let subscribe = Subscribe {
             bot_shard: BotShard::new(1, 3).unwrap(),
             claim: Epoch { generation: 1, index: LogIndex(9) },

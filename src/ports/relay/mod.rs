@@ -104,7 +104,8 @@ impl Relay {
         let owner = Arc::new(Owner { backlogs, registry, states: raft.states(), moving });
         for protocol in [Protocol::Relay, Protocol::RelayGuilds] {
             // The transport's own threads also renew the lease, so events must not pass through them.
-            let (owner, bots) = (Arc::clone(&owner), runtime::Handle::current());
+            let owner = Arc::clone(&owner);
+            let bots = runtime::Handle::current();
             transport.register(protocol, move |_, _, stream| {
                 bots.spawn(link::serve(Arc::clone(&owner), stream));
                 async {}

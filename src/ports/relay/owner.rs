@@ -115,7 +115,8 @@ impl Owner {
                 return None;
             }
         };
-        let (mut is_whole, mut listed) = (true, None);
+        let mut is_whole = true;
+        let mut listed = None;
         if let Some(ready) = ready {
             listed = reader.revision();
             let stored = reader.ids_before(opening.taken.sequence.next()).await;
@@ -177,7 +178,8 @@ impl Owner {
         reader: &GuildReader,
         replies: &Outlet<ToEntry>,
     ) -> Option<String> {
-        let (epoch, late) = (self.registry.epoch(shard)?, Instant::now() + WHOLE_WITHIN);
+        let epoch = self.registry.epoch(shard)?;
+        let late = Instant::now() + WHOLE_WITHIN;
         let mut has_told = false;
         while self.registry.epoch(shard) == Some(epoch) {
             if reader.is_whole() || Instant::now() >= late {

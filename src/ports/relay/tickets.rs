@@ -98,13 +98,16 @@ impl OwnTicket {
 
     /// Asks for the claim of a session. Afterwards the ticket waits or has the claim, unless the session is gone.
     pub(crate) async fn resume(&self, session: SessionId, sequence: u64) {
-        let (ticket, node, boot) = (self.ticket, self.relay.0.me, self.relay.0.boot);
+        let ticket = self.ticket;
+        let node = self.relay.0.me;
+        let boot = self.relay.0.boot;
         self.relay.commit(ClaimCommand::Resume { ticket, node, boot, session, sequence }).await;
     }
 
     /// Reports a change of the claim. The future does not borrow the ticket.
     pub(crate) fn change(&self, change: ClaimChange) -> impl Future<Output = ()> + Send + use<> {
-        let (relay, ticket) = (self.relay.clone(), self.ticket);
+        let relay = self.relay.clone();
+        let ticket = self.ticket;
         async move { _ = relay.commit(ClaimCommand::Change(ticket, change)).await }
     }
 

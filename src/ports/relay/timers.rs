@@ -78,7 +78,8 @@ mod tests {
             if has_spare {
                 cluster.identify(2, (0, 1), ClaimRequest::Spare);
             }
-            let (mut timers, start) = (ClaimTimers::default(), Instant::now());
+            let mut timers = ClaimTimers::default();
+            let start = Instant::now();
             let mut due = |cluster: &Cluster, second| {
                 timers.due(cluster.0.claims(), start + Duration::from_secs(second))
             };

@@ -78,9 +78,11 @@ impl Relay {
 
     /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
     async fn follow_claims(&self, is_calm: &AtomicBool) -> ! {
-        let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
+        let mut states = self.0.raft.cluster_states();
+        let mut known = self.claims();
         let mut due = Instant::now();
-        let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
+        let backlogs = self.backlogs();
+        let mut warned = None::<Instant>;
         loop {
             let is_due = tokio::select! {
                 () = sleep_until(due) => true,
@@ -132,8 +134,10 @@ impl Relay {
         let mut recounted = Instant::now();
         loop {
             sleep_until(self.next_check(is_calm)).await;
-            let (state, is_due) = (self.state(), recounted.elapsed() >= RECOUNT_EVERY);
-            let (mut news, mut noted) = (Vec::new(), 0);
+            let state = self.state();
+            let is_due = recounted.elapsed() >= RECOUNT_EVERY;
+            let mut news = Vec::new();
+            let mut noted = 0;
             for (shard, epoch, note) in self.backlogs().notes() {
                 let committed = state.backlog_notes().get(&shard);
                 let is_known = named(note.as_ref()) == named(committed);

@@ -52,7 +52,8 @@ impl RestCall {
         if !self.route.needs_permit {
             return Ok(());
         }
-        let (key, began) = (self.route.key, Instant::now());
+        let key = self.route.key;
+        let began = Instant::now();
         self.limiter
             .change(|permits, now| permits.ban.admit(key, permits.limiter.invalid.total(), now))
             .map_err(|wait| Refusal::new(RefusalReason::Banned, wait, key.detail.path.into()))?;
@@ -109,7 +110,8 @@ impl RestCall {
         let unit = unit.or_else(|| self.learn_unit(status, headers, body));
         // If this is wrong, requests wait too briefly, and Discord says so again.
         let unit = unit.unwrap_or(WaitUnit::Milliseconds);
-        let (mut outcome, now) = (Outcome::of(status, headers, body, unit), Instant::now());
+        let mut outcome = Outcome::of(status, headers, body, unit);
+        let now = Instant::now();
         self.limiter.stats().answered(&self.route.label, status, outcome.is_invalid(), now);
         outcome.kind = self.learn_ban(outcome.kind);
         // This comes first, because the report may let the next request go.

@@ -108,8 +108,8 @@ impl RestLimiter {
         // 1. Wait for the leader's first answer. Until then, permits come from where they came before.
         let greeting = async {
             let mut stream = cluster.transport.open(leader, Protocol::Rest, renew_within).await?;
-            let (mut hello, sent) =
-                (self.change(|permits, now| permits.hello(now)), Instant::now());
+            let mut hello = self.change(|permits, now| permits.hello(now));
+            let sent = Instant::now();
             send(&mut stream.sender, &mut hello, renew_within).await?;
             self.receive(&mut stream.receiver, renew_within, Permits::hear_leader).await?;
             Ok::<_, LinkError>((stream, sent.elapsed()))

@@ -119,7 +119,8 @@ impl RestLimiter {
         let mut logged = LoggedLimits::default();
         loop {
             let (wake, limit, invalid) = {
-                let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
+                let mut locked = self.0.permits.lock().unpoisoned();
+                let now = Instant::now();
                 let (permits, wake) = &mut *locked;
                 permits.settle(now);
                 let next_check = now + CHECK_EVERY;
@@ -154,7 +155,8 @@ impl RestLimiter {
     /// Changes the permits, and passes on the verdicts that follow.
     fn change<T>(&self, change: impl FnOnce(&mut Permits, Instant) -> T) -> T {
         // The clock is read under the lock, so that the limiter's time never goes back.
-        let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
+        let mut locked = self.0.permits.lock().unpoisoned();
+        let now = Instant::now();
         let (permits, wake) = &mut *locked;
         let result = change(permits, now);
         permits.settle(now);

@@ -268,7 +268,8 @@ impl Permits {
     }
 
     fn submit(&mut self, number: u64, request: WaitingRequest, now: Instant) {
-        let (key, patience) = (request.key, request.deadline.map_or(SPARE, |at| at - now));
+        let key = request.key;
+        let patience = request.deadline.map_or(SPARE, |at| at - now);
         self.waiting.insert(number, WaitingRequest { asked: now, ..request });
         if self.leader.is_some() {
             self.tell_leader(ToLeader::Ask { number, key, patience_ms: in_millis(patience) });

@@ -194,7 +194,8 @@ pub(super) mod tests {
         let (method, path) = request.split_once(" /").unwrap();
         let (path, body) = path.split_once(' ').unwrap_or((path, ""));
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        let (method, segments) = (&method.parse().unwrap(), &Vec::from_iter(path.split('/')));
+        let method = &method.parse().unwrap();
+        let segments = &Vec::from_iter(path.split('/'));
         let request = RestRequest { method, segments, query, body: Some(body.as_bytes()), caller };
         RestRoute::of(
             request,

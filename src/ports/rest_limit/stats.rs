@@ -57,7 +57,8 @@ impl Recent {
 impl RestStats {
     pub(super) fn waited(&mut self, label: &str, wait: Duration) {
         histogram!("apolo_rest_wait_seconds").record(wait);
-        let (row, wait_us) = (&mut self.route(label).row, wait.as_micros() as u64);
+        let row = &mut self.route(label).row;
+        let wait_us = wait.as_micros() as u64;
         row.permits += 1;
         row.wait_us_sum += wait_us;
         row.wait_us_max = row.wait_us_max.max(wait_us);
@@ -90,7 +91,8 @@ impl RestStats {
         counter!("apolo_rest_refused_total", "reason" => reason.as_str()).increment(1);
         if self.logged.get(&reason).is_none_or(|at| now - *at >= LOG_EVERY) {
             self.logged.insert(reason, now);
-            let (route, reason) = (label, reason.as_str());
+            let route = label;
+            let reason = reason.as_str();
             warn!(
                 route,
                 reason, "REST requests are refused instead of sent; `apolo rest` counts them"
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_number_of_routes_is_bounded_and_no_request_is_left_out() {
-        let (mut stats, now) = (RestStats::default(), Instant::now());
+        let mut stats = RestStats::default();
+        let now = Instant::now();
 
         (0..1_000).for_each(|nth| stats.answered(&nth.to_string(), StatusCode::OK, false, now));
 

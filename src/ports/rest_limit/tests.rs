@@ -38,11 +38,13 @@ fn address(node: usize) -> SocketAddr {
 impl Cluster {
     /// Node 0 leads. Nodes below `first_new` have a version without the limiter.
     async fn start(global: Option<u32>, discord: RestLimits, first_new: usize) -> Self {
-        let (network, mut tasks) = (SimulatedNetwork::new(1), JoinSet::new());
+        let network = SimulatedNetwork::new(1);
+        let mut tasks = JoinSet::new();
         let leadership = watch::Sender::new(Leadership::Following { leader: Some(NodeId(0)) });
         let mut transports = Vec::new();
         let nodes = [0, 1, 2].map(|node| {
-            let (limiter, me) = (RestLimiter::new(global), NodeId(node as u64));
+            let limiter = RestLimiter::new(global);
+            let me = NodeId(node as u64);
             limiter.set_application(ApplicationId(7));
             let identity = CertificateIdentity::server(ClusterId(Uuid::nil()), me);
             let socket = network.join(address(node), identity);
@@ -52,7 +54,8 @@ impl Cluster {
                 transport.peer(NodeId(other as u64), address(other));
             }
             transports.push(transport.clone());
-            let (leadership, own) = (leadership.subscribe(), limiter.clone());
+            let leadership = leadership.subscribe();
+            let own = limiter.clone();
             let cluster = RestCluster { me, transport, leadership, timing: Timing::LAN };
             if node >= first_new {
                 tasks.spawn(async move { _ = tokio::join!(own.run(), own.share(cluster)) });
@@ -78,7 +81,8 @@ impl Cluster {
     }
 
     async fn send(&self, node: usize, path: &str, is_spare: bool) -> (Answer, Duration) {
-        let (segments, began) = (Vec::from_iter(path.split('/')), Instant::now());
+        let segments = Vec::from_iter(path.split('/'));
+        let began = Instant::now();
         let mut call = self.nodes[node].call(
             UnixMillis::now(),
             RestRequest {
@@ -225,7 +229,8 @@ async fn a_replaced_connection_to_the_leader_refuses_no_request_and_delays_none_
 
 #[test]
 fn a_replaced_stream_neither_takes_a_permit_nor_ends_its_successor() {
-    let (now, key) = (Instant::now(), route::RequestKey::blank(Caller::Bot));
+    let now = Instant::now();
+    let key = route::RequestKey::blank(Caller::Bot);
     let ask = |number| wire::ToLeader::Ask { number, key, patience_ms: 5_000 };
     let mut leader = Permits::new(Limiter::new(None, 0, now));
     let (old, _) = leader.add_follower(NodeId(1), now);

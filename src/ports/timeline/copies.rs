@@ -7,7 +7,8 @@ use apolo_consensus::state::copies::{BotCopy, Copies, CopyId, EndKind, StartReas
 use apolo_consensus::state::{Drain, State};
 
 pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
-    let (old, new) = (before.copies(), after.copies());
+    let old = before.copies();
+    let new = after.copies();
     if Arc::ptr_eq(old, new) && before.bot_stop() == after.bot_stop() {
         return Vec::new();
     }
@@ -116,7 +117,8 @@ fn why_stopped(state: &State, id: CopyId, copy: &BotCopy) -> String {
 }
 
 fn of_the_deploy(old: &Copies, new: &Copies) -> Vec<String> {
-    let (number, has_begun) = (new.deploy, new.deploy != old.deploy);
+    let number = new.deploy;
+    let has_begun = new.deploy != old.deploy;
     let outdated = new.placed.values().filter(|copy| new.is_outdated(copy));
     if has_begun && !new.placed.is_empty() && outdated.count() == 0 {
         return vec![format!("deploy {number} keeps the processes that run")];

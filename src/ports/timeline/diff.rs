@@ -50,8 +50,10 @@ pub(super) fn of_the_cluster(before: &State, after: &State) -> Vec<Fact> {
 
 /// The steps of a resharding, and other changes of the number of shards.
 fn of_the_sets(before: &State, after: &State) -> Option<String> {
-    let (was, is) = (before.cluster_config()?.total, after.cluster_config()?.total);
-    let (old, new) = (before.resharding(), after.resharding());
+    let was = before.cluster_config()?.total;
+    let is = after.cluster_config()?.total;
+    let old = before.resharding();
+    let new = after.resharding();
     let calls =
         new.side.as_ref().filter(|side| side.attempt.is_none()).map(|side| side.calls.len());
     if was != is || old.live != new.live {

@@ -16,7 +16,8 @@ fn repaired(bytes: &[u8]) -> Vec<u8> {
     };
     let mut file = preamble[..PREAMBLE - 4].to_vec();
     file.extend(crc32fast::hash(&file).to_le_bytes());
-    let (mut digest, mut chunks) = ([0; 32], 0);
+    let mut digest = [0; 32];
+    let mut chunks = 0;
     while let Some((&[kind, a, b, ..], more)) = rest.split_first_chunk::<FRAME>() {
         let payload;
         (payload, rest) = more.split_at(usize::from(u16::from_le_bytes([a, b])).min(more.len()));

@@ -82,7 +82,9 @@ pub fn read(bytes: &[u8]) -> Result<Backup<'_>, BackupError> {
     let (at, payload) = rest.frame(FrameKind::Header)?;
     let header: BackupHeader = decode(at, payload)?;
     let seed = seed(payload);
-    let (mut digest, mut chunks, mut seen) = (seed, Vec::new(), ItemsRead::default());
+    let mut digest = seed;
+    let mut chunks = Vec::new();
+    let mut seen = ItemsRead::default();
     while rest.is_at(FrameKind::Chunk) {
         let (at, payload) = rest.frame(FrameKind::Chunk)?;
         let items = decode_chunk(payload).map_err(|error| malformed(at, &error))?;
@@ -90,7 +92,8 @@ pub fn read(bytes: &[u8]) -> Result<Backup<'_>, BackupError> {
         digest = chained(&digest, payload);
         chunks.push(payload);
     }
-    let (mut whole, mut seen_jobs) = (digest, JobCounts::default());
+    let mut whole = digest;
+    let mut seen_jobs = JobCounts::default();
     let has_jobs = version != VERSION_WITHOUT_JOBS;
     let jobs =
         if has_jobs { Some(read_jobs(&mut rest, &mut whole, &mut seen_jobs)?) } else { None };
@@ -173,7 +176,8 @@ impl<'a> UnreadBytes<'a> {
         if u32_at(head, 9) != crc32fast::hash(&head[..9]) {
             return Err(BackupError::Damaged { at });
         }
-        let (kind, length) = (head[0], u32_at(head, 1) as usize);
+        let kind = head[0];
+        let length = u32_at(head, 1) as usize;
         let most = match wanted {
             FrameKind::Chunk => CHUNK_BYTES_MAX,
             FrameKind::Jobs => PART_BYTES_MAX,

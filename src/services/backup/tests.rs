@@ -37,7 +37,8 @@ fn path(key: &str) -> Key {
 }
 
 fn put(key: &str, value: &[u8], ttl_ms: Option<u64>) -> KvOperation {
-    let (value, condition) = (Bytes::copy_from_slice(value), Condition::Always);
+    let value = Bytes::copy_from_slice(value);
+    let condition = Condition::Always;
     KvOperation::Put { path: path(key), value, ttl_ms, condition }
 }
 
@@ -108,7 +109,8 @@ fn with_jobs(data: &[u8], delays_ms: &[u64]) -> State {
         let job = NewJob { spec: spec.clone().into(), start: JobStart::After(*ms), event: None };
         JobStep::Add { jobs: vec![job], writes: Vec::new() }
     };
-    let (pattern, zone) = ("0 9 * * *".into(), "Europe/Berlin".into());
+    let pattern = "0 9 * * *".into();
+    let zone = "Europe/Berlin".into();
     let schedule = JobStep::Schedule { spec: spec.clone().into(), pattern, zone, from: MADE_AT };
     let pause = JobStep::Pause { queue: "mail".into(), paused: true };
     let mut state = State::default();
@@ -135,7 +137,8 @@ fn assert_has_jobs_of(state: &State, bytes: &[u8]) {
 #[test]
 fn a_file_of_version_2_is_still_read() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/backup/backup-v2.apolo");
-    let (golden, state) = (std::fs::read(path).unwrap(), with_jobs(b"[1]", &[0, 500]));
+    let golden = std::fs::read(path).unwrap();
+    let state = with_jobs(b"[1]", &[0, 500]);
 
     assert_eq!(file_of_first_release(state.jobs()), golden);
     assert_has_jobs_of(&state, &golden);

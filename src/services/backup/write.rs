@@ -64,7 +64,9 @@ fn job_frames(
 }
 
 pub(super) fn header(user: &KvState, cluster: ClusterId, made_at: UnixMillis) -> BackupHeader {
-    let (mut counts, mut bytes, mut locks) = (BackupCounts::default(), 0, 0);
+    let mut counts = BackupCounts::default();
+    let mut bytes = 0;
+    let mut locks = 0;
     for (path, entry) in user.all() {
         match &entry.value {
             Value::Bytes(_) => counts.values += 1,

@@ -118,7 +118,8 @@ impl<C: BatchedChange> BatchQueue<C> {
     /// A queue for at most `waiting_max` changes, and the batcher that empties it.
     pub(crate) fn new(raft: RaftHandle, boot: BootEpoch, waiting_max: usize) -> (Self, Batcher<C>) {
         let (queue, inbox) = mpsc::channel(waiting_max);
-        let (next, orphans) = (None, VecDeque::new());
+        let next = None;
+        let orphans = VecDeque::new();
         (Self(queue), Batcher { raft, boot, inbox, number: 0, next, orphans })
     }
 
@@ -193,10 +194,13 @@ impl<C: BatchedChange> Batcher<C> {
             Some(first) => first,
             None => self.inbox.recv().await?,
         };
-        let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut weight = 0;
+        let mut bytes = 0;
         let mut waiting = Some(first);
         while let Some(queued) = waiting {
-            let (more_weight, more_bytes) = (queued.change.weight(), queued.change.bytes());
+            let more_weight = queued.change.weight();
+            let more_bytes = queued.change.bytes();
             let fits = weight + more_weight <= C::WEIGHT_MAX && bytes + more_bytes <= C::BYTES_MAX;
             if !batch.is_empty() && !fits {
                 self.next = Some(queued);

@@ -123,7 +123,8 @@ impl Handlers {
         let Some(registered) = self.of(&call.event) else {
             return Err(Failure::NoHandler);
         };
-        let (event, receiver) = (Arc::clone(&call.event), call.receiver);
+        let event = Arc::clone(&call.event);
+        let receiver = call.receiver;
         let ran = AssertUnwindSafe(async move { (registered.run)(call, data).await });
         let answer = ran.catch_unwind().await.unwrap_or_else(|_| {
             error!(%event, %receiver, "a message handler panicked");

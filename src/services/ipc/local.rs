@@ -185,7 +185,8 @@ impl Local {
         job: Job,
         is_single: bool,
     ) -> Result<StartedJob, Failure> {
-        let (deadline, cancelled) = (job.deadline, job.call.cancelled.clone());
+        let deadline = job.deadline;
+        let cancelled = job.call.cancelled.clone();
         let arrival = Arc::new(Arrival { answer: SetOnce::new(), cancelled });
         if let Some(earlier) = self.begin(&job, Arc::clone(&arrival))?
             && !is_planted(PlantedFault::RepeatedMessage)
@@ -193,7 +194,8 @@ impl Local {
             let pass = PassCancellation { from: job.call.cancelled, to: earlier.cancelled.clone() };
             return Ok(StartedJob { arrival: earlier, deadline, _pass_cancellation: Some(pass) });
         }
-        let (this, own) = (Arc::clone(self), Arc::clone(&arrival));
+        let this = Arc::clone(self);
+        let own = Arc::clone(&arrival);
         let mut running = Box::pin(async move {
             let answer = this.run_handler(job, &own.cancelled).await;
             own.answer.set(answer).expect("a message has one handler");
@@ -276,7 +278,8 @@ impl Local {
     /// checks happen under one lock, because another copy of the message may arrive at the same time.
     fn begin(&self, job: &Job, arrival: Arc<Arrival>) -> Result<Option<Arc<Arrival>>, Failure> {
         let Job { call, address, deadline, .. } = job;
-        let (key, now) = ((call.receiver, call.id), Instant::now());
+        let key = (call.receiver, call.id);
+        let now = Instant::now();
         let mut window = self.window();
         window.expire(now);
         // This must be checked first. A message that has run here gets its answer here, even if the receiver has moved.

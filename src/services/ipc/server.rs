@@ -28,9 +28,11 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Serves other nodes' messages. Handlers run on the caller's runtime, because the transport's threads must stay free.
 pub(super) fn serve(transport: &Transport, local: &Arc<Local>) {
-    let (local, here) = (Arc::clone(local), Handle::current());
+    let local = Arc::clone(local);
+    let here = Handle::current();
     transport.register(local.plane.protocol(), move |peer: Peer, _: Protocol, stream: Stream| {
-        let (local, opened_at) = (Arc::clone(&local), Instant::now());
+        let local = Arc::clone(&local);
+        let opened_at = Instant::now();
         let received = here.spawn(async move { receive(&local, peer, stream, opened_at).await });
         async move {
             if let Err(error) = AbortOnDropHandle::new(received).await {

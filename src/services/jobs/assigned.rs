@@ -45,7 +45,8 @@ impl AssignedJob {
     #[doc(hidden)]
     pub fn sample(id: JobId, run: RunToken, job: JobRecord) -> Self {
         let running = RunGuard { run, notices: mpsc::unbounded_channel().0 };
-        let (cancelled, fence) = (CancellationToken::new(), Fence::default());
+        let cancelled = CancellationToken::new();
+        let fence = Fence::default();
         Self { id, run, job, cancelled, fence, _running: running }
     }
 }

@@ -115,7 +115,8 @@ pub(super) async fn watch_clock(clock: Arc<dyn ClusterClock>) {
 
 /// Runs until Raft stops.
 pub(super) async fn run(raft: RaftHandle, clock: Arc<dyn ClusterClock>) {
-    let (mut states, mut leadership) = (raft.states(), raft.leadership());
+    let mut states = raft.states();
+    let mut leadership = raft.leadership();
     let mut calendar = Calendar::default();
     loop {
         // 1. Wait until this node leads and something has a date.

@@ -71,7 +71,8 @@ fn millis(at: &ZonedDateTime) -> Option<UnixMillis> {
 #[doc(hidden)]
 pub fn fuzz(lines: &str) {
     let mut lines = lines.split('\n');
-    let (pattern, zone) = (lines.next().unwrap_or_default(), lines.next().unwrap_or("UTC"));
+    let pattern = lines.next().unwrap_or_default();
+    let zone = lines.next().unwrap_or("UTC");
     let now = UnixMillis(lines.next().and_then(|now| now.parse().ok()).unwrap_or(1 << 40));
     let Ok(schedule) = CronSchedule::parse(pattern, zone) else { return };
     assert!(schedule.next(now).is_none_or(|next| next > now));

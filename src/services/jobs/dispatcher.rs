@@ -372,7 +372,8 @@ impl Dispatcher {
                     }
                 }
                 DispatcherAction::GiveBack { id, run } => {
-                    let (jobs, cancelled) = (self.jobs.clone(), self.cancels.remove(&run));
+                    let jobs = self.jobs.clone();
+                    let cancelled = self.cancels.remove(&run);
                     self.steps.spawn(async move {
                         jobs.give_back(id, run).await;
                         // Only now: a handler that stops early must not report the job as done.

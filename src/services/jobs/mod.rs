@@ -138,7 +138,8 @@ impl Jobs {
         let (steps, batcher) = BatchQueue::new(raft.clone(), boot, STEPS_MAX);
         // Bounded by the node's slots: each job and each worker sends a few.
         let (notices, inbox) = mpsc::unbounded_channel();
-        let (states, traffic) = (raft.states(), Traffic::default());
+        let states = raft.states();
+        let traffic = Traffic::default();
         let own_clock = Arc::clone(&clock);
         let jobs = Self { steps, states, notices, traffic, clock: own_clock, within: WITHIN };
         let dispatcher = Dispatcher::new(raft.id(), boot, jobs.clone(), inbox);
@@ -163,7 +164,8 @@ impl Jobs {
     #[doc(hidden)]
     pub fn stopped(states: watch::Receiver<Arc<State>>) -> Self {
         let (notices, _) = mpsc::unbounded_channel();
-        let (steps, traffic) = (BatchQueue::stopped(), Traffic::default());
+        let steps = BatchQueue::stopped();
+        let traffic = Traffic::default();
         Self {
             steps,
             states,
@@ -279,7 +281,8 @@ impl Jobs {
         if cron.next(from).is_none() {
             return Err(ScheduleError::Never(pattern.to_owned()).into());
         }
-        let (pattern, zone) = (pattern.into(), zone.into());
+        let pattern = pattern.into();
+        let zone = zone.into();
         let jobs = self.within(deadline.saturating_duration_since(Instant::now()));
         jobs.submit(JobStep::Schedule { spec, pattern, zone, from }).await.map(drop)
     }

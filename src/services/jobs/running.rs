@@ -32,7 +32,8 @@ impl RunningJob {
     pub(super) fn new(assigned: &AssignedJob, jobs: Jobs, kv: Kv) -> Self {
         let AssignedJob { id, run, job, cancelled, .. } = assigned;
         let cluster = jobs.state().cluster();
-        let (job, cancelled) = (job.clone(), cancelled.clone());
+        let job = job.clone();
+        let cancelled = cancelled.clone();
         Self { id: *id, run: *run, job, cancelled, jobs, kv, cluster }
     }
 
@@ -153,7 +154,8 @@ impl JobEnd {
         key: impl Into<Arc<str>>,
         value: impl Into<Bytes>,
     ) -> Self {
-        let (path, value) = (KeyPath::new(namespace, key), value.into());
+        let path = KeyPath::new(namespace, key);
+        let value = value.into();
         self.write(KvOperation::Put { path, value, ttl_ms: None, condition: Condition::Always })
     }
 

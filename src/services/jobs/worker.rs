@@ -89,7 +89,8 @@ impl Worker {
         end: Result<JobEnd, String>,
     ) -> Result<FinishedRun, JobsError> {
         let failed = |error: &str| {
-            let (queue, attempt) = (&job.spec.queue, job.attempts.saturating_add(1));
+            let queue = &job.spec.queue;
+            let attempt = job.attempts.saturating_add(1);
             warn!(job = %id, %queue, %error, attempt, "a job failed");
             JobEnd::new(self.after_failure(job, error, rand::rng().random()))
         };
@@ -175,9 +176,13 @@ impl Workers {
     pub fn start(&self, jobs: &Jobs, kv: &Kv, runtime: &Handle) {
         for (queue, worker, run) in &self.0 {
             let server = jobs.serve(queue.clone(), worker.at_once);
-            let (jobs, kv, worker, run) = (jobs.clone(), kv.clone(), *worker, Arc::clone(run));
+            let jobs = jobs.clone();
+            let kv = kv.clone();
+            let worker = *worker;
+            let run = Arc::clone(run);
             runtime.spawn(vital("a worker for jobs", async move {
-                let (mut server, mut running) = (server, JoinSet::new());
+                let mut server = server;
+                let mut running = JoinSet::new();
                 while let Some(assigned) = server.next().await {
                     while running.try_join_next().is_some() {}
                     running.spawn(handle(

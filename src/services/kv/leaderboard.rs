@@ -36,7 +36,8 @@ impl Leaderboard {
     ///
     /// [`KvError`].
     pub async fn add(&self, member: &str, by: i64) -> Result<i64, KvError> {
-        let (path, member) = (self.path.clone(), member.into());
+        let path = self.path.clone();
+        let member = member.into();
         self.namespace.number(KvOperation::AddScore { path, member, by }).await
     }
 
@@ -46,7 +47,8 @@ impl Leaderboard {
     ///
     /// [`KvError`].
     pub async fn set(&self, member: &str, score: i64) -> Result<(), KvError> {
-        let (path, member) = (self.path.clone(), member.into());
+        let path = self.path.clone();
+        let member = member.into();
         self.namespace.number(KvOperation::SetScore { path, member, score }).await.map(drop)
     }
 

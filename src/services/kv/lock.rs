@@ -59,7 +59,8 @@ impl Namespace {
         if ttl < LOCK_TTL_MIN {
             return Err(KvError::Refused(KvRefusal::Ttl(millis(ttl))));
         }
-        let (kv, path) = (self.kv.clone(), self.path(name));
+        let kv = self.kv.clone();
+        let path = self.path(name);
         let holder = format!("{}-{:016x}", kv.node, rand::random::<u64>()).into();
         // The holder counts the TTL from before the request. The leader counts it from a later moment, so the lock does
         // not expire there first.
@@ -93,10 +94,12 @@ impl Namespace {
 impl Lock {
     fn acquired(kv: Kv, path: KeyPath, token: u64, until: Moment, ttl: Duration) -> Self {
         let until = Arc::new(Mutex::new(until));
-        let (lost, stop) = (CancellationToken::new(), CancellationToken::new());
+        let lost = CancellationToken::new();
+        let stop = CancellationToken::new();
         let renewing =
             Renewing { kv: kv.clone(), path: path.clone(), token, ttl, until: Arc::clone(&until) };
-        let (told, stopped) = (lost.clone(), stop.clone());
+        let told = lost.clone();
+        let stopped = stop.clone();
         tokio::spawn(async move {
             if stopped.run_until_cancelled(renewing.run()).await.is_some() {
                 told.cancel();
@@ -171,7 +174,8 @@ impl Renewing {
                 return;
             }
             sleep(left.saturating_sub(reserve).max(pause).min(left)).await;
-            let (path, token) = (self.path.clone(), self.token);
+            let path = self.path.clone();
+            let token = self.token;
             let sent = self.kv.clock.now();
             let left = lock(&self.until).since(sent);
             let renew = KvOperation::Renew { path, token, ttl_ms: millis(self.ttl) };

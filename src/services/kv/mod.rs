@@ -105,7 +105,9 @@ impl Kv {
         let Options { raft, boot, clock } = options;
         let (writes, batcher) = BatchQueue::new(raft.clone(), boot, WRITES_MAX);
         let (reads, to_read) = mpsc::channel(READS_MAX);
-        let (node, states, within) = (raft.id(), raft.states(), WITHIN);
+        let node = raft.id();
+        let states = raft.states();
+        let within = WITHIN;
         let kv = Self { node, writes, reads, states, clock, within };
         let running = Box::pin(async move {
             tokio::join!(
@@ -124,8 +126,11 @@ impl Kv {
     #[cfg(any(test, feature = "testing"))]
     #[doc(hidden)]
     pub fn stopped(states: values::Receiver<Arc<State>>) -> Self {
-        let (writes, (reads, _)) = (BatchQueue::stopped(), mpsc::channel(1));
-        let (node, clock, within) = (NodeId(1), Clock::Boottime, WITHIN);
+        let writes = BatchQueue::stopped();
+        let (reads, _) = mpsc::channel(1);
+        let node = NodeId(1);
+        let clock = Clock::Boottime;
+        let within = WITHIN;
         Self { node, writes, reads, states, clock, within }
     }
 

@@ -97,7 +97,9 @@ impl Namespace {
         options: PutOptions,
     ) -> Result<u64, KvError> {
         let PutOptions { ttl, condition } = options;
-        let (path, value, ttl_ms) = (self.path(key), value.into(), ttl.map(millis));
+        let path = self.path(key);
+        let value = value.into();
+        let ttl_ms = ttl.map(millis);
         let put = KvOperation::Put { path, value, ttl_ms, condition };
         Ok(self.kv.submit(put).await?.revision().unwrap_or_default())
     }

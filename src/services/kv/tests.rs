@@ -96,7 +96,8 @@ async fn callers_that_wake_one_after_the_other_share_the_next_batch() {
     let place = Place::of(1).await;
     let node = &place.all()[0];
     let applied = async || place.cluster.leader().await.states().borrow().applied().0;
-    let (mut first, mut second) = (Box::pin(node.put("a", "")), Box::pin(node.put("b", "")));
+    let mut first = Box::pin(node.put("a", ""));
+    let mut second = Box::pin(node.put("b", ""));
     assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
     first.await.unwrap();
     let before = applied().await;
@@ -214,7 +215,8 @@ async fn over_the_death_of_a_leader_each_increment_counts_once() {
 async fn an_increment_whose_answer_is_lost_counts_once() {
     const INCREMENTS: i64 = 60;
     let place = Place::of(3).await;
-    let (leader, node) = (place.leader().await, place.follower().await);
+    let leader = place.leader().await;
+    let node = place.follower().await;
     let follower = node.kv.node;
     let mut states = place.kvs[&leader].states.clone();
     let adding = tokio::spawn(async move {
@@ -240,7 +242,8 @@ async fn an_increment_whose_answer_is_lost_counts_once() {
 async fn a_key_expires_on_all_nodes_and_not_before_its_ttl() {
     let place = Place::of(3).await;
     let node = place.follower().await;
-    let (ttl, began) = (Duration::from_millis(400), Instant::now());
+    let ttl = Duration::from_millis(400);
+    let began = Instant::now();
     node.put_with("key", "value", PutOptions { ttl: Some(ttl), ..PutOptions::default() })
         .await
         .unwrap();
@@ -261,7 +264,8 @@ async fn a_change_of_leader_does_not_cut_a_time_to_live_short() {
     let mut place = Place::of(3).await;
     let leader = place.leader().await;
     let node = place.follower().await;
-    let (ttl, began) = (Duration::from_millis(2_500), Instant::now());
+    let ttl = Duration::from_millis(2_500);
+    let began = Instant::now();
     node.put_with("key", "value", PutOptions { ttl: Some(ttl), ..PutOptions::default() })
         .await
         .unwrap();
@@ -361,7 +365,9 @@ async fn slow_answers_do_not_delay_the_renewals_of_a_lock() {
     let place = Place::of(3).await;
     let node = place.follower().await;
     place.cluster.delay(Duration::from_millis(20));
-    let (began, path, mut states) = (Instant::now(), node.path("job"), node.kv.states.clone());
+    let began = Instant::now();
+    let path = node.path("job");
+    let mut states = node.kv.states.clone();
     let _lock = node.lock("job", Duration::from_secs(3)).await.unwrap();
 
     let mut ends = BTreeSet::new();
@@ -405,7 +411,8 @@ async fn a_leaderboard_adds_up_what_all_nodes_add() {
     let boards: Vec<_> = place.all().iter().map(|node| node.leaderboard("xp")).collect();
 
     let adds = (0..60).map(|nth| {
-        let (board, name) = (&boards[nth % 3], ["ada", "bob"][nth % 2]);
+        let board = &boards[nth % 3];
+        let name = ["ada", "bob"][nth % 2];
         board.add(name, 1 + i64::from(nth % 2 == 0))
     });
     for added in join_all(adds).await {

@@ -72,7 +72,8 @@ impl Watch {
             }
             self.next = revision + 1;
             if event.path.namespace == self.namespace && event.path.key.starts_with(&*self.prefix) {
-                let (key, change) = (Arc::clone(&event.path.key), event.change.clone());
+                let key = Arc::clone(&event.path.key);
+                let change = event.change.clone();
                 self.found.push_back(Change { revision, key, change });
             }
         }

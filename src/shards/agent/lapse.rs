@@ -39,7 +39,8 @@ impl Lapses {
             old.lapsed.cancel();
             old.cancelled.cancel();
             self.set_paused(&old, true);
-            let (shard, began) = (old.shard.0, Instant::now());
+            let shard = old.shard.0;
+            let began = Instant::now();
             counter!("apolo_shard_pauses_total").increment(1);
             info!(shard, "the shard's events wait until this node has a lease again");
 
@@ -51,7 +52,8 @@ impl Lapses {
 
             info!(shard, paused_ms = began.elapsed().as_millis(), "the shard goes on");
             self.set_paused(&old, false);
-            let (cancelled, lapsed) = (CancellationToken::new(), CancellationToken::new());
+            let cancelled = CancellationToken::new();
+            let lapsed = CancellationToken::new();
             self.contexts.send_replace(Arc::new(ShardContext {
                 fence,
                 cancelled,

@@ -389,7 +389,9 @@ impl Agent {
 }
 
 fn copies(raft: &RaftHandle, options: &AgentOptions) -> Option<GuildCopies> {
-    let (guilds, transport) = (options.guilds.clone()?, options.transport.clone()?);
-    let (me, bots) = (options.me, options.bots.clone());
+    let guilds = options.guilds.clone()?;
+    let transport = options.transport.clone()?;
+    let me = options.me;
+    let bots = options.bots.clone();
     Some(GuildCopies::new(me, guilds, transport, raft.cluster_states(), bots))
 }

@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_shard_starts_only_under_its_latest_epoch() {
-        let (lease, (state, epoch)) = (lease(), state());
+        let lease = lease();
+        let (state, epoch) = state();
         lease.grant(lease.clock().now());
         let starts = |epoch| fence_of_owner(&lease, || Arc::new(state.clone()), SHARD, epoch);
 
@@ -53,7 +54,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lease_does_not_cover_a_state_that_was_read_before_it_began() {
         for had_lease in [false, true] {
-            let (lease, (state, epoch)) = (lease(), state());
+            let lease = lease();
+            let (state, epoch) = state();
             if had_lease {
                 lease.grant(lease.clock().now());
             }

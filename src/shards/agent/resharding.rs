@@ -50,7 +50,8 @@ struct SeenSwitch {
 impl KnownSets {
     /// What a shard that starts here has to tell the bot first.
     pub(super) fn notice_for(&mut self, shard: ShardId) -> Option<Notice> {
-        let (SeenSwitch { from, told }, to) = (self.switch.as_mut()?, self.total?);
+        let SeenSwitch { from, told } = self.switch.as_mut()?;
+        let to = self.total?;
         (!shard.is_side() && told.insert(shard)).then_some(Notice::Resharded { from: *from, to })
     }
 }
@@ -62,7 +63,8 @@ impl Agent {
         };
         let next = resharding.pending().map(|(side, _)| side.set);
         let open = OpenSets { live: resharding.live, next, last: resharding.last };
-        let (before, total) = (self.sets.open.replace(open), self.sets.total.replace(config.total));
+        let before = self.sets.open.replace(open);
+        let total = self.sets.total.replace(config.total);
         if before.is_some_and(|before| before.live != open.live) {
             self.sets.switch = total.map(|from| SeenSwitch { from, told: BTreeSet::new() });
         }

@@ -101,7 +101,9 @@ mod tests {
     /// The session log of a cluster with one node and one shard.
     async fn log() -> RaftSessionLog {
         let raft = RaftHandle::sole_voter_in_memory(ME).await;
-        let (name, boot, total) = ("one".to_owned(), BootEpoch(1), ShardTotal::ONE);
+        let name = "one".to_owned();
+        let boot = BootEpoch(1);
+        let total = ShardTotal::ONE;
         let cluster_config = ClusterConfig { application: ApplicationId(1), total, intents: 0 };
         for command in [
             Command::Form { cluster: ClusterId::mint() },

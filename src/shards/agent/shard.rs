@@ -102,11 +102,13 @@ pub(super) async fn run(
     fatal: mpsc::Sender<(ShardId, FatalClose)>,
 ) -> ShardEnd {
     // 1. Poll the connection in a task of its own.
-    let (contexts, latest) = (start.contexts.clone(), start.contexts.clone());
+    let contexts = start.contexts.clone();
+    let latest = start.contexts.clone();
     let connection = Stop::pausing(move || {
         latest.borrow().fence.is_down() && !is_planted(PlantedFault::UnleasedResume)
     });
-    let (shard, stopped) = (contexts.borrow().shard, connection.clone());
+    let shard = contexts.borrow().shard;
+    let stopped = connection.clone();
     let gateway = tokio::spawn(vital("a shard's connection", async move {
         let exit = connector.run(stopped).await;
         if let Exit::Halted(code) = exit {
@@ -263,7 +265,8 @@ mod tests {
             last_disconnect: None,
             failed_identifies,
         };
-        let (lost, ready) = (ShardStatus::Disconnected, ShardStatus::Ready);
+        let lost = ShardStatus::Disconnected;
+        let ready = ShardStatus::Ready;
         let backing_off = ConnectionPhase::BackingOff { until };
         let cases = [
             (status(ready, ConnectionPhase::Connected, 5), ready),

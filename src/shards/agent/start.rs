@@ -107,7 +107,8 @@ impl Agent {
         record: &Shard,
         previous: SessionNumber,
     ) -> gateway::GatewayOptions {
-        let (template, after) = (self.options.gateway.clone(), record.checkpoint().sequence);
+        let template = self.options.gateway.clone();
+        let after = record.checkpoint().sequence;
         let profile = template.profile.clone().with_intents(Intents::from_bits_truncate(intents));
         gateway::GatewayOptions {
             shard,
@@ -163,8 +164,8 @@ impl Agent {
             Some(guilds) if role.has_guilds() => guilds,
             _ => return GuildCopy::none(),
         };
-        let (session, checkpoint) =
-            (record.session().map(|session| &session.id), record.checkpoint());
+        let session = record.session().map(|session| &session.id);
+        let checkpoint = record.checkpoint();
         let shown_from =
             backlog.map_or(checkpoint.sequence, |backlog| backlog.shown_from(checkpoint));
         let mut copy = guilds.shard(role.key, session, shown_from);

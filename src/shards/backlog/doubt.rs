@@ -133,7 +133,8 @@ mod tests {
     }
 
     fn lose_claim(cluster: &mut Cluster) {
-        let (node, name) = (NodeId(1), "node-1".to_owned());
+        let node = NodeId(1);
+        let name = "node-1".to_owned();
         cluster.apply(Command::StartNode { node, name, boot: BootEpoch(9) });
     }
 

@@ -80,7 +80,8 @@ impl BacklogFeed {
                 self.handled = handled;
                 return None;
             }
-            let (mut backlog, now) = (self.shared.lock(), Instant::now());
+            let mut backlog = self.shared.lock();
+            let now = Instant::now();
             backlog.is_serving = true;
             backlog.skip_to(self.handled);
             self.backlogs.follow_claims(&mut backlog, now);

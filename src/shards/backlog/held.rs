@@ -22,7 +22,8 @@ impl ShardBacklog {
         if self.run != Run::Running {
             return;
         }
-        let (total, place) = (self.total, (self.shard, self.shards));
+        let total = self.total;
+        let place = (self.shard, self.shards);
         let index_of = |guild: Option<GuildId>| BotShard::of_event(total, guild, place).index;
         let commands = self.commands.get_or_insert_with(|| WaitingCommands::new(held.clone(), now));
         for queue in self.queues.values_mut() {

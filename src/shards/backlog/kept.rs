@@ -48,7 +48,8 @@ impl ShardBacklog {
         let far = self.before_last(self.kept.buffer.quarter()).max(self.named());
         let far = if self.run == Run::Running { far.max(checkpoint) } else { checkpoint };
         let far = Checkpoint { sequence: far, ..self.taken };
-        let (mut behind, held) = (Vec::new(), self.held_for());
+        let mut behind = Vec::new();
+        let held = self.held_for();
         for queue in self.queues.values_mut() {
             let held = held.iter().filter(|bot_shard| **bot_shard == queue.bot_shard()).count();
             if let Some(lost) = queue.note(counted, far, held) {
@@ -87,8 +88,8 @@ impl ShardBacklog {
         let between = |from: Checkpoint, to: Checkpoint| {
             if is_same { to.sequence.0.saturating_sub(from.sequence.0) } else { 0 }
         };
-        let (since, repeated) =
-            (between(note.counted, self.taken), between(self.taken, note.counted));
+        let since = between(note.counted, self.taken);
+        let repeated = between(self.taken, note.counted);
         self.repeats_until = (repeated > 0).then_some(note.counted);
         let mut earlier_losers = 0;
         for (bot_shard, events) in &note.behind {

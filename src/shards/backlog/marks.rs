@@ -65,7 +65,8 @@ impl SentMarks {
     }
 
     fn read(&self, shard: ShardId, start: Checkpoint) -> Option<Sequence> {
-        let (mut slot, file) = ([[0; 8]; 3], self.file.lock().unpoisoned());
+        let mut slot = [[0; 8]; 3];
+        let file = self.file.lock().unpoisoned();
         file.as_ref()?
             .read_exact_at(slot.as_flattened_mut(), u64::from(shard.0) * SLOT_BYTES)
             .ok()?;
@@ -77,7 +78,8 @@ impl SentMarks {
 
     fn write(&self, shard: ShardId, mark: Checkpoint) {
         let slot = [self.boot.0, mark.session.0, mark.sequence.0].map(u64::to_le_bytes);
-        let (mut file, at) = (self.file.lock().unpoisoned(), u64::from(shard.0) * SLOT_BYTES);
+        let mut file = self.file.lock().unpoisoned();
+        let at = u64::from(shard.0) * SLOT_BYTES;
         if file.as_ref().is_some_and(|file| file.write_all_at(slot.as_flattened(), at).is_err()) {
             self.close(&mut file);
         }

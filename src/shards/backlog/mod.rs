@@ -252,7 +252,8 @@ impl Backlogs {
         (id, shards, epoch): (ShardId, ShardTotal, Epoch),
         start: Checkpoint,
     ) -> BacklogFeed {
-        let (before, now) = (self.shards().get(&id).cloned(), Instant::now());
+        let before = self.shards().get(&id).cloned();
+        let now = Instant::now();
         if let Some(before) = before {
             if self.is_serving() && before.lock().go_on(epoch, now) {
                 return BacklogFeed::serving(self.clone(), before);
@@ -307,7 +308,8 @@ impl Backlogs {
 
     /// Follows the claims, frees the backlogs of shards that have moved, and reports dropped events. Each shard then checks its limits.
     pub fn tidy(&self) {
-        let (shards, now) = (self.shards().clone(), Instant::now());
+        let shards = self.shards().clone();
+        let now = Instant::now();
         let state = Arc::clone(&self.0.states.borrow());
         self.follow_nodes(&state);
         if let Some(WithoutRepeats { served, .. }) = self.0.without_repeats.get() {
@@ -422,7 +424,8 @@ impl Backlogs {
 
     /// The status of each bot shard that can have events of this node's shards, or has lost some here.
     pub fn status(&self) -> BTreeMap<BotShard, BacklogStatus> {
-        let (shards, now) = (self.shards().clone(), Instant::now());
+        let shards = self.shards().clone();
+        let now = Instant::now();
         let mut all: BTreeMap<BotShard, BacklogStatus> = BTreeMap::new();
         for shared in shards.values() {
             let backlog = shared.lock();

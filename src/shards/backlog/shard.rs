@@ -174,7 +174,9 @@ impl ShardBacklog {
         if kind == EntryKind::Interaction && self.refuses(&raw, at, now) {
             return;
         }
-        let (stage, may_be_held, raw) = (Stage::Waiting, true, Some(raw));
+        let stage = Stage::Waiting;
+        let may_be_held = true;
+        let raw = Some(raw);
         self.route(
             Entry {
                 position,

@@ -61,7 +61,8 @@ impl Subscription {
     }
 
     fn change(&self, change: impl FnOnce(&mut EventQueue, Instant)) {
-        let (mut backlog, now) = (self.shared.lock(), Instant::now());
+        let mut backlog = self.shared.lock();
+        let now = Instant::now();
         if let Some(queue) = backlog.queue(self.bot_shard) {
             change(queue, now);
         }

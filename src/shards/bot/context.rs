@@ -203,7 +203,8 @@ impl Context {
     #[must_use]
     pub fn jobs(&self, queue: impl Into<Arc<str>>) -> JobQueue {
         let EventPosition { session, sequence, .. } = self.position;
-        let (shard, epoch) = (self.shard(), self.epoch());
+        let shard = self.shard();
+        let epoch = self.epoch();
         self.shared.jobs.queue(queue).for_event(EventOrigin { shard, epoch, session, sequence })
     }
 

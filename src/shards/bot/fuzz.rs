@@ -21,7 +21,9 @@ pub fn payload(text: &str) {
     let name = text.split('"').nth(3).unwrap_or_default();
     let decoded = Event::decode(EventName::new(name), Arc::new(text.to_owned()));
     let event = decoded.unwrap_or_else(|(event, _)| event);
-    let (data, within, guild) = (event.data(), data_within(text), event.guild());
+    let data = event.data();
+    let within = data_within(text);
+    let guild = event.guild();
 
     let Some(value) = reference(text) else { return };
     assert_eq!(within.map(parsed).as_ref(), value.get("d"));

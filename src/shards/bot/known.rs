@@ -63,7 +63,8 @@ impl KnownGuilds {
         typed: bool,
     ) -> Option<Event> {
         let copy = context.guilds();
-        let (was_outdated, revision) = (copy.is_outdated(), copy.revision());
+        let was_outdated = copy.is_outdated();
+        let revision = copy.revision();
         let known = self.with_guilds(context, |guilds| guilds.get(&guild).copied());
         if known.is_some_and(|is_outdated| !is_outdated || was_outdated) {
             return None;
@@ -76,7 +77,8 @@ impl KnownGuilds {
         self.change(context, |guilds| guilds.insert(guild, is_outdated));
         let sequence = context.sequence();
         let raw = format!(r#"{{"t":"{WHOLE}","s":{sequence},"op":0,"d":{data}}}"#);
-        let (name, raw) = (EventName::new(WHOLE), Arc::new(raw));
+        let name = EventName::new(WHOLE);
+        let raw = Arc::new(raw);
         if !typed {
             return Some(Event::undecoded(name, raw));
         }

@@ -64,7 +64,8 @@ async fn plan(
 ) {
     let mut changes = raft.cluster_states();
     drop(changes.wait_for(|state| state.copies().revision > 0).await);
-    let (began, mut had_host) = (Instant::now(), true);
+    let began = Instant::now();
+    let mut had_host = true;
     while !matches!(timeout_at(raft.beat().next(PLAN_EVERY), changes.changed()).await, Ok(Err(_))) {
         let state = changes.borrow().clone();
         if !lease.holds() || raft.write_under_way().is_some_and(|duration| duration >= STALLED_FROM)
@@ -116,10 +117,8 @@ fn log(state: &State, step: CopyStep) {
         }
         CopyStep::Stop(id) | CopyStep::Fail(id) => {
             let copy = &state.copies().placed[&id];
-            let (bot_shard, failed_starts) = (
-                copy.bot_shard.map(|bot_shard| bot_shard.to_string()),
-                copy.report.ends_since_ready,
-            );
+            let bot_shard = copy.bot_shard.map(|bot_shard| bot_shard.to_string());
+            let failed_starts = copy.report.ends_since_ready;
             info!(on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
         }
         CopyStep::Resize(total) => {

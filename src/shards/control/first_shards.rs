@@ -36,7 +36,8 @@ impl FirstShards {
         let begins = self.since.is_none();
         let waits = now.since(*self.since.get_or_insert(now)) < WAIT_MAX;
         let ids: Vec<_> = missing.iter().map(ToString::to_string).collect();
-        let (started, missing) = (state.nodes().len(), ids.join(", "));
+        let started = state.nodes().len();
+        let missing = ids.join(", ");
         if waits && begins {
             info!(started, missing, "the first shards are assigned once every node has started");
         } else if !waits && !self.gave_up {

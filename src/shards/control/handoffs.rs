@@ -117,7 +117,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_last_shard_to_return_after_an_outage_is_not_stuck_yet() {
-        let (clock, mut world) = (Clock::Simulated(Instant::now()), World::spread(3, 3));
+        let clock = Clock::Simulated(Instant::now());
+        let mut world = World::spread(3, 3);
         let mut handoffs = Handoffs::new(clock.now());
         let mut moves = |state: &State| {
             handoffs.plan(clock.now(), state, BTreeMap::new(), GatewayReach::default()).len()
@@ -155,7 +156,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_an_urgent_loss_moves_shards_at_once() {
         let now = Clock::Simulated(Instant::now()).now();
-        let (lost, confirmed) = ([NodeId(1), NodeId(2)].into(), [NodeId(3)].into());
+        let lost = [NodeId(1), NodeId(2)].into();
+        let confirmed = [NodeId(3)].into();
         let reach = GatewayReach { lost, confirmed, urgent: [NodeId(2)].into() };
 
         assert_eq!(Handoffs::new(now).lasting(now, reach).lost, [NodeId(2)].into());

@@ -71,7 +71,8 @@ impl MembershipChanges {
         };
         let Some(change) = self.autopilot.decide(self.lease.clock().now(), &sight) else { return };
         log_change(&change, state);
-        let (raft, proposer) = (self.raft.clone(), proposer.clone());
+        let raft = self.raft.clone();
+        let proposer = proposer.clone();
         if matches!(&change, MembershipChange::Voters(voters) if voters.len() > 1) {
             // A sole voter may run shards without a time limit. The limit must apply before there is a second voter.
             self.lease.make_finite();

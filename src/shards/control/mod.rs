@@ -129,8 +129,9 @@ impl LeaderLoop {
     /// nodes.
     #[must_use]
     pub fn new(voter: &Voter, options: ControlOptions) -> (Self, LoopHandles) {
-        let (raft, lease, transport) =
-            (voter.raft.clone(), voter.lease.clone(), voter.transport.as_ref());
+        let raft = voter.raft.clone();
+        let lease = voter.lease.clone();
+        let transport = voter.transport.as_ref();
         let (permits, asks) = LocalPermits::new();
         let (reports, inbox) = mpsc::channel(REPORTS_MAX);
         let (admin, asked) = AdminServer::new(raft.clone(), transport.cloned());
@@ -173,7 +174,8 @@ impl LeaderLoop {
 
     /// Runs until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
-        let (voter, verdicts) = (self.voter.clone(), self.verdicts.clone());
+        let voter = self.voter.clone();
+        let verdicts = self.verdicts.clone();
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
@@ -340,7 +342,8 @@ mod tests {
         let cluster = Cluster::formed(1, 1).await;
         let raft = cluster.leader().await;
         raft.reach_supported_format().await;
-        let (node, boot) = (raft.id(), BootEpoch(1));
+        let node = raft.id();
+        let boot = BootEpoch(1);
         let loss = NodeLoss { node, boot, losses: 0 };
         raft.propose(Command::StartNode { node, name: "a".to_owned(), boot }).await.unwrap();
         raft.propose(Command::BeginLoss(loss)).await.unwrap();

@@ -228,10 +228,12 @@ mod tests {
             let nodes = (1..=3).map(|id| {
                 let presence =
                     if lost.contains(&id) { NodePresence::Lost } else { NodePresence::Present };
-                let (boot, name) = (BootEpoch(1), id.to_string());
+                let boot = BootEpoch(1);
+                let name = id.to_string();
                 (NodeId(id), NodeRecord { name, boot, presence, losses: 0, drain: Drain::Wanted })
             });
-            let (nodes, members) = (nodes.collect(), ClusterMembers::of_ids(1..=3, []));
+            let nodes = nodes.collect();
+            let members = ClusterMembers::of_ids(1..=3, []);
             seen(&members, &nodes).check_leaving(NodeId(3), 0)
         };
 
@@ -250,11 +252,13 @@ mod tests {
         let nodes = (1..=all).map(|id| {
             let drain =
                 if drained.contains(&id) { Drain::Stopping { wanted: false } } else { Drain::No };
-            let (boot, name, presence) = (BootEpoch(1), id.to_string(), NodePresence::Present);
+            let boot = BootEpoch(1);
+            let name = id.to_string();
+            let presence = NodePresence::Present;
             (NodeId(id), NodeRecord { name, boot, presence, losses: 0, drain })
         });
-        let (nodes, members) =
-            (nodes.collect(), ClusterMembers::of_ids(1..=voters, voters + 1..=all));
+        let nodes = nodes.collect();
+        let members = ClusterMembers::of_ids(1..=voters, voters + 1..=all);
         let matched = [(NodeId(all - 1), matched[0]), (NodeId(all), matched[1])].into();
         let last = 1_000;
         let sight =

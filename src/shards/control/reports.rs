@@ -139,7 +139,8 @@ mod tests {
 
     /// A state with one node that owns this many shards, each in its first session.
     fn state(shards: u32) -> State {
-        let (node, boot) = (NodeId(1), BootEpoch(1));
+        let node = NodeId(1);
+        let boot = BootEpoch(1);
         let total = ShardTotal::new(shards).unwrap();
         let cluster_config = ClusterConfig { application: ApplicationId(1), total, intents: 0 };
         let mut state = State::default();
@@ -157,7 +158,8 @@ mod tests {
         }
         for shard in total.shards() {
             let epoch = state.shards()[&shard].epoch().unwrap();
-            let (id, resume_url) = (SessionId("s".into()), String::new());
+            let id = SessionId("s".into());
+            let resume_url = String::new();
             let session = Session { number: SessionNumber(1), id, resume_url };
             apply(&mut state, Command::StartSession { shard, epoch, session });
         }
@@ -175,7 +177,8 @@ mod tests {
 
     #[test]
     fn where_there_are_more_reports_than_an_entry_holds_each_shard_has_its_turn() {
-        let (state, mut reports) = (state(5_000), PendingReports::default());
+        let state = state(5_000);
+        let mut reports = PendingReports::default();
         let mut seen = std::collections::BTreeSet::new();
         for turn in 1..=3 {
             reports.add(all_at(&state, turn));
@@ -189,7 +192,8 @@ mod tests {
 
     #[test]
     fn a_report_that_changes_nothing_is_not_committed() {
-        let (mut state, mut reports) = (state(4), PendingReports::default());
+        let mut state = state(4);
+        let mut reports = PendingReports::default();
         let all = all_at(&state, 7);
         let applied = state.applied();
         state.apply(LogIndex(applied.0 + 1), Command::Report(all.clone()));
@@ -207,14 +211,16 @@ mod tests {
 
     #[test]
     fn only_small_steps_of_checkpoints_wait_for_the_quiet_pause() {
-        let (state, now) = (state(2), Instant::now());
+        let state = state(2);
+        let now = Instant::now();
         let next_quiet = Some(now + QUIET_PAUSE);
         let due_at = |waiting: &[ShardReport]| {
             let mut reports = PendingReports { next_quiet, ..PendingReports::default() };
             reports.add(waiting.to_vec());
             reports.due_at(&state, now)
         };
-        let (near, far) = (all_at(&state, QUIET_EVENTS_MAX), all_at(&state, QUIET_EVENTS_MAX + 1));
+        let near = all_at(&state, QUIET_EVENTS_MAX);
+        let far = all_at(&state, QUIET_EVENTS_MAX + 1);
         let health = Some(ShardHealth { guild_count: 1, ..state.shards()[&ShardId(1)].health() });
 
         assert_eq!(due_at(&[]), None);

@@ -87,7 +87,8 @@ pub(super) async fn transfer(
     // 1. Choose the next leader.
     let to = choose(raft, state, requested)?;
     let failed = |why: &str| AdminRefusal::Failed(why.to_owned());
-    let (node, term) = (raft.id(), proposer.term());
+    let node = raft.id();
+    let term = proposer.term();
     // 2. Commit that this leader yields.
     match proposer.propose(Command::YieldLead { node, term }).await {
         Ok(Outcome::Applied) => {}

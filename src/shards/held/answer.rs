@@ -95,8 +95,9 @@ impl HeldCommands {
 
     /// Begins the record of a command that is written now. The result is cancelled when its callback arrives.
     pub(super) fn begin_record(&self, held: HeldInteraction) -> CancellationToken {
-        let (note, marked_token, called_back) =
-            (held.note, held.marked_token(), CancellationToken::new());
+        let note = held.note;
+        let marked_token = held.marked_token();
+        let called_back = CancellationToken::new();
         let progress = AnswerProgress {
             record: Record::new(held),
             is_in_doubt: false,
@@ -160,7 +161,8 @@ impl HeldCommands {
         // 2. Read the body.
         let text =
             |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let (length, content_type) = (text("content-length"), text("content-type"));
+        let length = text("content-length");
+        let content_type = text("content-type");
         let is_chunked = head.headers.contains_key(header::TRANSFER_ENCODING);
         let length = length.parse().unwrap_or(if is_chunked { UPLOAD_BYTES_MAX } else { 0 });
         let turn = match length {
@@ -173,9 +175,11 @@ impl HeldCommands {
         let with_response =
             query.split('&').any(|pair| matches!(pair, "with_response=true" | "with_response=1"));
         // 3. Translate in a task, so that the record follows Discord even if the client leaves.
-        let (this, request) = (self.clone(), BotRequest { call, json, files, with_response });
+        let this = self.clone();
+        let request = BotRequest { call, json, files, with_response };
         let task = self.0.tasks.spawn(async move {
-            let (_turn, mut progress) = (turn, shared.progress.lock().await);
+            let _turn = turn;
+            let mut progress = shared.progress.lock().await;
             this.carry_out(&mut progress, request).await
         });
         task.await.unwrap_or(Err(UNKNOWN_WEBHOOK))
@@ -186,7 +190,8 @@ impl HeldCommands {
         progress: &mut AnswerProgress,
         BotRequest { call, json, files, with_response }: BotRequest,
     ) -> Result<Response<Bytes>, ApiError> {
-        let (record, kind) = (&mut progress.record, json["type"].as_u64().unwrap_or_default());
+        let record = &mut progress.record;
+        let kind = json["type"].as_u64().unwrap_or_default();
         let interaction = record.held.interaction.clone();
         let send = |method: &Method, name: Option<MessageName>, json: &Value, files: &[Upload]| {
             let path = match name {
@@ -224,7 +229,8 @@ impl HeldCommands {
         let mut message = json_of(answer.body());
         let is_public = record.public_placeholder().is_some();
         if let Some(left_over) = record.succeeded(&translation, &mut message) {
-            let (this, interaction) = (self.clone(), interaction.clone());
+            let this = self.clone();
+            let interaction = interaction.clone();
             self.0.tasks.spawn(async move {
                 if is_public {
                     this.delete(&interaction, left_over).await;

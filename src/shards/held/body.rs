@@ -14,7 +14,8 @@ pub(super) type Upload = (HeaderMap, Bytes);
 
 /// Returns the JSON object and the files. `None` if the body is malformed.
 pub(super) async fn read(content_type: &str, bytes: Bytes) -> Option<(Value, Vec<Upload>)> {
-    let (mut fields, mut files) = (Map::new(), Vec::new());
+    let mut fields = Map::new();
+    let mut files = Vec::new();
     if let Ok(boundary) = parse_boundary(content_type) {
         let mut form = Multipart::new(stream::iter([Ok::<_, !>(bytes)]), boundary);
         while let Some(part) = form.next_field().await.ok()? {

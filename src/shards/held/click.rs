@@ -37,7 +37,8 @@ impl HeldCommands {
 /// `None` if the user could not make this click on the `present` message.
 fn with_message(raw: &str, present: &Value) -> Option<Arc<String>> {
     let mut payload = read_object(raw.as_bytes())?;
-    let (click, components) = (payload.get_mut("d")?, &present["components"]);
+    let click = payload.get_mut("d")?;
+    let components = &present["components"];
     // The simulator does not keep the messages of the clicks that it invents.
     if click["message"]["id"] == present["id"] {
         let is_same = click["message"]["components"] == *components;

@@ -108,7 +108,8 @@ impl HeldInteraction {
         let mut interaction = Interaction::read(raw)?;
         let marked = std::mem::take(&mut interaction.token);
         let mut parts = marked.strip_prefix(MARK)?.splitn(3, '-');
-        let (note, within_ms) = (parts.next()?.parse().ok()?, parts.next()?.parse::<u32>().ok()?);
+        let note = parts.next()?.parse().ok()?;
+        let within_ms = parts.next()?.parse::<u32>().ok()?;
         interaction.token.push_str(parts.next()?);
         Some(Self { interaction, note, within: Duration::from_millis(within_ms.into()) })
     }

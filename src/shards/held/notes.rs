@@ -45,9 +45,10 @@ impl HeldCommands {
         raw: Arc<String>,
         at: Instant,
     ) -> Option<NoteTask> {
-        let (this, room) = (self.clone(), self.take_room(raw.len())?);
-        let ((send_marked, marked), (passed_on, is_passed_on)) =
-            (oneshot::channel(), oneshot::channel::<()>());
+        let this = self.clone();
+        let room = self.take_room(raw.len())?;
+        let (send_marked, marked) = oneshot::channel();
+        let (passed_on, is_passed_on) = oneshot::channel::<()>();
         self.0.tasks.spawn(async move {
             let _room = room;
             let Some(note) = this.acknowledge(&interaction, at).await else {

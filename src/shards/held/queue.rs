@@ -86,8 +86,8 @@ impl<T> CommandQueue<T> {
     /// Adds a payload with a marked token, which has `waited` at its owner.
     pub fn push(&mut self, event: T, raw: Arc<String>, waited: Duration, now: Instant) {
         let Some(interaction) = HeldInteraction::read(&raw) else { return };
-        let (id, deadline) =
-            (interaction.interaction.id, now + interaction.within.saturating_sub(waited));
+        let id = interaction.interaction.id;
+        let deadline = now + interaction.within.saturating_sub(waited);
         let command =
             QueuedCommand { event, interaction, raw, not_before: now, deadline, reading: None };
         self.unwritten.insert(id, command);
@@ -203,7 +203,8 @@ impl<T> QueuedCommand<T> {
             }
         }
         let reading = Arc::clone(self.reading.insert(Arc::default()));
-        let (this, click) = (held.clone(), self.interaction.interaction.clone());
+        let this = held.clone();
+        let click = self.interaction.interaction.clone();
         let raw = Arc::clone(&self.raw);
         held.0.tasks.spawn(async move {
             let present = this.refresh(&click, &raw).await;

@@ -155,7 +155,8 @@ impl Record {
         translation: &Translation,
         message: &mut Value,
     ) -> Option<u64> {
-        let (before, id) = (self.own_message(), id_of(message));
+        let before = self.own_message();
+        let id = id_of(message);
         self.original = match (translation.effect, id) {
             (Effect::Keeps, _) => self.original,
             (Effect::Becomes(original), _) => original,
@@ -199,14 +200,16 @@ impl Record {
 
     fn callback(&self, mut json: Value, notes: &HoldNotes) -> Result<Translation, ApiError> {
         let data = Some(json["data"].take()).filter(Value::is_object).unwrap_or_else(|| json!({}));
-        let (note, is_component) = (self.held.note, self.held.interaction.is_component);
+        let note = self.held.note;
+        let is_component = self.held.interaction.is_component;
         let own = |text, name: Option<u64>, effect| {
             let method = if name.is_some() { Method::PATCH } else { Method::POST };
             let json = json!({ "content": notes.text(text) });
             let request = Some((method, name.map(MessageName::Id), json));
             Translation { request, has_files: false, effect }
         };
-        let (is_private, source) = (is_private(&data), Effect::Becomes(Original::Source));
+        let is_private = is_private(&data);
+        let source = Effect::Becomes(Original::Source);
         Ok(match json["type"].as_u64().unwrap_or_default() {
             MESSAGE if is_private && data["tts"] != true && fits_an_edit(&data) => {
                 replace(note, data)

@@ -122,7 +122,8 @@ impl WaitingCommands {
         claim_of: impl Fn(Option<GuildId>) -> (Epoch, bool),
         now: Instant,
     ) -> Vec<WaitingCommand> {
-        let (within, mut due) = (self.within(), Vec::new());
+        let within = self.within();
+        let mut due = Vec::new();
         self.followed_at = now;
         self.commands.retain(|_, kept| {
             if kept.stage == KeptStage::Acknowledging {
@@ -167,7 +168,8 @@ impl WaitingCommands {
     }
 
     fn read(&self, raw: &str, now: Instant) -> Option<Interaction> {
-        let (clock, own) = (&self.held.0.clock, now.saturating_duration_since(self.since));
+        let clock = &self.held.0.clock;
+        let own = now.saturating_duration_since(self.since);
         Interaction::read(raw).filter(|interaction| clock.is_younger_than(interaction.id, own, now))
     }
 

@@ -51,7 +51,8 @@ impl ClusterPermits {
     /// Uses `here` while this node leads, and otherwise asks the leader.
     #[must_use]
     pub fn new(raft: RaftHandle, transport: Option<Transport>, here: Arc<dyn Permits>) -> Self {
-        let (waiting, began) = (Mutex::default(), Notify::new());
+        let waiting = Mutex::default();
+        let began = Notify::new();
         Self(Arc::new(PermitClientState { raft, transport, here, waiting, began }))
     }
 

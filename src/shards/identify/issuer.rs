@@ -209,7 +209,8 @@ mod tests {
         let raft = cluster.leader().await;
         let Leadership::Leading { term } = *raft.leadership().borrow() else { panic!("it leads") };
         let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
-        let (shard, (reply, mut permit)) = (ShardId(0), oneshot::channel());
+        let shard = ShardId(0);
+        let (reply, mut permit) = oneshot::channel();
         issuer.waiting.push((shard, reply));
         let request =
             WaitingShard { shard, epoch: Epoch::default(), purpose: IdentifyPurpose::Start };
@@ -255,7 +256,8 @@ mod tests {
     async fn a_permit_outlasts_a_slow_commit_but_never_the_wait_of_the_next_leader() {
         for (commit_ms, is_usable) in [(2_200, true), (4_000, false)] {
             let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
-            let (asked, (reply, permit)) = (Instant::now(), oneshot::channel());
+            let asked = Instant::now();
+            let (reply, permit) = oneshot::channel();
             issuer.waiting.push((ShardId(0), reply));
             tokio::time::advance(std::time::Duration::from_millis(commit_ms)).await;
 

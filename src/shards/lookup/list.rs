@@ -37,7 +37,8 @@ pub struct GuildPage {
 }
 
 pub(super) fn among(state: &State, guilds: &[GuildId]) -> Option<Vec<ListedGuild>> {
-    let (total, mut found) = (state.cluster_config()?.total, Vec::new());
+    let total = state.cluster_config()?.total;
+    let mut found = Vec::new();
     for guild in guilds {
         let known = state.guild_counts().get(&shard_for_guild(*guild, total))?.guilds();
         found.extend(

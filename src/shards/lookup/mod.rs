@@ -279,7 +279,8 @@ impl GuildLookup {
         within: Duration,
     ) -> Result<Option<String>, LookupError> {
         self.0.pace.wait(1).await?;
-        let (deadline, target) = (Instant::now() + within, Target::Guild(query.guild));
+        let deadline = Instant::now() + within;
+        let target = Target::Guild(query.guild);
         loop {
             let options = RequestOptions { timeout: deadline - Instant::now() };
             match self.0.ipc.request_bytes(options, target, owner::EVENT, query.encode()).await {

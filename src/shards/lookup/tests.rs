@@ -49,7 +49,9 @@ struct World {
 }
 
 fn counted_state(node: NodeId, intents: Intents) -> (State, Epoch) {
-    let (mut state, shard, number) = (State::default(), ShardId(0), SessionNumber(1));
+    let mut state = State::default();
+    let shard = ShardId(0);
+    let number = SessionNumber(1);
     let apply = |state: &mut State, command| {
         assert_eq!(state.apply(LogIndex(state.applied().0 + 1), command), Outcome::Applied);
     };
@@ -76,13 +78,18 @@ fn counted_state(node: NodeId, intents: Intents) -> (State, Epoch) {
 impl World {
     /// Discord answers each request with this status and a member.
     fn new(intents: Intents, status: StatusCode) -> Self {
-        let (me, directory) = (NodeId(1), TempDir::new().unwrap());
+        let me = NodeId(1);
+        let directory = TempDir::new().unwrap();
         let (state, epoch) = counted_state(me, intents);
         std::fs::create_dir(Guilds::folder_in(directory.path())).unwrap();
         let copy = Guilds::open(directory.path()).shard(ShardId(0), None, Sequence(0));
-        let (has_lease, is_connected, requests) = (true.into(), true.into(), AtomicUsize::new(0));
+        let has_lease = true.into();
+        let is_connected = true.into();
+        let requests = AtomicUsize::new(0);
         let node = Arc::new(OneShard { epoch, has_lease, is_connected, requests });
-        let (asked, shard, reader) = (Arc::clone(&node), Arc::clone(&node), copy.reader());
+        let asked = Arc::clone(&node);
+        let shard = Arc::clone(&node);
+        let reader = copy.reader();
         let discord: Arc<DiscordReader> = Arc::new(Box::new(move |_| {
             asked.requests.fetch_add(1, SeqCst);
             let member = Bytes::from(r#"{"nick":"discord","user":{"id":"9"},"roles":[]}"#);
@@ -260,13 +267,15 @@ fn in_channel(user: &str, everyone: P, kind: u8, overwrites: &[(&str, u8, P, P)]
         "channels": [{ "id": "10", "type": kind, "permission_overwrites": Vec::from_iter(overwrites) }],
     });
     let member = json!({ "user": { "id": user }, "roles": ["6", "7"] });
-    let (guild, member) = (typed(&guild.to_string()).unwrap(), typed(&member.to_string()).unwrap());
+    let guild = typed(&guild.to_string()).unwrap();
+    let member = typed(&member.to_string()).unwrap();
     permissions::of(&guild, &member, Some(10), UnixMillis(0)).unwrap()
 }
 
 #[test]
 fn unknown_bits_pass_through_roles_and_overwrites_in_discords_order() {
-    let (everyone, none) = (P::VIEW_CHANNEL | bit(48) | bit(55) | bit(56), P::empty());
+    let everyone = P::VIEW_CHANNEL | bit(48) | bit(55) | bit(56);
+    let none = P::empty();
     let overwrites = [
         ("2", 1, bit(63) | P::BAN_MEMBERS, bit(59)),
         ("6", 0, bit(56) | bit(58) | bit(59), none),

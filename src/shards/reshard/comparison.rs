@@ -177,8 +177,10 @@ impl Comparison {
         // 1. Pair the events.
         let tolerates = !self.options.allows_repeats;
         self.sampled = asked;
-        let (before, mut unpaired) = (std::mem::take(&mut self.shards), None);
-        let (mut restarted, mut available) = (None, None);
+        let before = std::mem::take(&mut self.shards);
+        let mut unpaired = None;
+        let mut restarted = None;
+        let mut available = None;
         for (at, answer) in answers {
             available = available.or(answer.available);
             for mut sample in answer.shards {
@@ -231,7 +233,8 @@ impl Comparison {
     /// Gives up on the events that have not found their pair in time. Returns the problem that they show, if any.
     fn expire(&mut self, tolerates: bool, now: Instant) -> Option<Problem> {
         let patience = if self.options.allows_repeats { REPEATED_WITHIN } else { PAIRED_WITHIN };
-        let (mut late, mut refused) = (None, None);
+        let mut late = None;
+        let mut refused = None;
         for event in self.pairing.expire(now, patience) {
             // Only now is it certain that this is no other event with the same data.
             if tolerates && event.late_by.is_some() {
@@ -261,7 +264,8 @@ impl Comparison {
 
     /// What to do after [`Self::take`].
     pub(super) fn decide(&mut self, state: &State, now: Instant) -> Option<Step> {
-        let (committed, silent) = (state.resharding().pause(), self.unprobed().next());
+        let committed = state.resharding().pause();
+        let silent = self.unprobed().next();
         match &mut self.stage {
             &mut Stage::Paused { pause, until, .. } if committed == Some(pause) => {
                 match self.pause_problem(state, pause) {
@@ -292,7 +296,8 @@ impl Comparison {
                     if first.is_none() {
                         return Some(Step::Pause);
                     }
-                    let (guilds, until) = (std::mem::take(guilds), now + CONFIRMED_WITHIN);
+                    let guilds = std::mem::take(guilds);
+                    let until = now + CONFIRMED_WITHIN;
                     self.stage = Stage::Confirming { guilds, until };
                     self.probe = self.probe.wrapping_add(1);
                 }

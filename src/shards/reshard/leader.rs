@@ -61,7 +61,8 @@ struct Leading<'a> {
 impl Resharder {
     /// Leads each resharding for as long as this node leads the cluster. Returns when Raft has ended.
     pub async fn run(self) {
-        let (mut states, mut leadership) = (self.raft.cluster_states(), self.raft.leadership());
+        let mut states = self.raft.cluster_states();
+        let mut leadership = self.raft.leadership();
         loop {
             let set = states.borrow_and_update().resharding().side.as_ref().map(|side| side.set);
             let role = *leadership.borrow_and_update();
@@ -75,7 +76,8 @@ impl Resharder {
                     Err(_) => return,
                 }
             };
-            let (proposer, now) = (Proposer::new(self.raft.clone(), term), Instant::now());
+            let proposer = Proposer::new(self.raft.clone(), term);
+            let now = Instant::now();
             let (comparison, idle) = Default::default();
             let mut leading = Leading {
                 resharder: &self,
@@ -191,7 +193,8 @@ impl Leading<'_> {
             // If it is committed after all, the next round finds the side set gone.
             return comparison.fail(Problem::Interrupted, Instant::now());
         }
-        let (paused, unpaired) = (self.paused.elapsed(), comparison.tolerated());
+        let paused = self.paused.elapsed();
+        let unpaired = comparison.tolerated();
         info!(paused_ms = paused.as_millis(), unpaired, "the new shards have taken over");
         counter!("apolo_reshard_unpaired_events_total").increment(unpaired);
         counter!("apolo_reshard_pauses_total", "outcome" => "switched").increment(1);
@@ -207,7 +210,8 @@ impl Leading<'_> {
             self.propose(ReshardCommand::Close(self.set, String::new())).await;
             return;
         }
-        let (now, busy) = (Instant::now(), old.shards_with_calls());
+        let now = Instant::now();
+        let busy = old.shards_with_calls();
         let idle = old.shards().keys().filter(|id| !busy.contains(id));
         self.idle = idle.map(|id| (*id, self.idle.get(id).copied().unwrap_or(now))).collect();
         let due: Vec<_> =

@@ -57,7 +57,8 @@ impl Pairing {
         fingerprint: u64,
         at: Instant,
     ) -> Option<Duration> {
-        let (own, other) = ((fingerprint, shard.is_side()), (fingerprint, !shard.is_side()));
+        let own = (fingerprint, shard.is_side());
+        let other = (fingerprint, !shard.is_side());
         let tag = EventTag::of_fingerprint(fingerprint);
         if let Some((&(key, serial), &pair)) =
             self.open.range((other, 0)..=(other, u64::MAX)).next()

@@ -56,7 +56,8 @@ impl Sampler {
     async fn sample(&self, request: &SampleRequest) -> NamedSample {
         let running = self.registry.running();
         let available = first_available(&running, &request.doubted).await;
-        let (mut room, mut names) = (EVENTS_MAX, BTreeSet::new());
+        let mut room = EVENTS_MAX;
+        let mut names = BTreeSet::new();
         let sample = |(id, shard): &(ShardId, RegisteredShard)| {
             let passed = request.passed.iter().filter(|(run, _)| *run == shard.tap.run);
             passed.for_each(|(_, position)| shard.tap.pass(*position));
@@ -78,7 +79,8 @@ fn sample(
     probe: Option<u64>,
     names: &mut BTreeSet<String>,
 ) -> ShardSample {
-    let (tapped, now) = (shard.tap.take(), Instant::now());
+    let tapped = shard.tap.take();
+    let now = Instant::now();
     for name in tapped.events.iter().map(|event| event.name.as_str()) {
         if !names.contains(name) {
             names.insert(name.to_owned());
@@ -111,7 +113,8 @@ fn sample(
 /// Sends the heartbeats of a probe, if that has not been done. Returns whether Discord has answered them, and the
 /// shard has taken the events before the answer. A connection that is dead can look alive for two heartbeat intervals.
 fn is_probed(shard: &RegisteredShard, probe: u64, taken: Sequence) -> bool {
-    let (mut sent, answers) = (shard.tap.probe.lock().unpoisoned(), shard.received.heartbeats());
+    let mut sent = shard.tap.probe.lock().unpoisoned();
+    let answers = shard.received.heartbeats();
     match &mut *sent {
         Some(SentProbe { number, needed, received }) if *number == probe => {
             return answers >= *needed

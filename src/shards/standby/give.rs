@@ -300,7 +300,8 @@ impl StandbyStream {
                     is_lost = true
                 }
                 Ok(GuildCopyUpdate::Change { name, sequence, payload, .. }) => {
-                    let (name, payload) = (name.to_owned(), payload.as_str().to_owned());
+                    let name = name.to_owned();
+                    let payload = payload.as_str().to_owned();
                     frame.add(Item::Change { shard, name, sequence, payload });
                 }
                 Ok(GuildCopyUpdate::Position { position, committed }) => {
@@ -375,7 +376,8 @@ mod tests {
 
     /// Two nodes with their copies.
     fn nodes(folders: &[TempDir; 2]) -> [(Guilds, Transport); 2] {
-        let (network, cluster) = (SimulatedNetwork::new(3), ClusterId(Uuid::from_u128(1)));
+        let network = SimulatedNetwork::new(3);
+        let cluster = ClusterId(Uuid::from_u128(1));
         let address = |node: u64| ([127, 0, 0, 1], 7_400 + node as u16).into();
         [1, 2].map(|node| {
             let folder = folders[node as usize - 1].path();

@@ -29,8 +29,9 @@ impl GuildCopyHandover {
     /// Waits until no owner in this state needs a copy from this one.
     pub fn wait(&self, state: &State) -> impl Future<Output = ()> + use<> {
         let owners = others(state, self.me).into_iter().map(|owner| {
-            let (guilds, transport, needs) =
-                (self.guilds.clone(), self.transport.clone(), needs(state, owner));
+            let guilds = self.guilds.clone();
+            let transport = self.transport.clone();
+            let needs = needs(state, owner);
             // An owner that is stopping too will fetch no lists.
             let stays = state.nodes().get(&owner).is_some_and(|node| node.drain == Drain::No);
             let shards: Vec<_> =
@@ -48,7 +49,8 @@ impl GuildCopyHandover {
 /// How far the copies of a node's shards have to reach.
 fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, GuildCopyPosition)> {
     let needs = state.all_owned_by(owner).filter_map(|(id, shard)| {
-        let (session, position) = (shard.session()?.id.clone(), shard.checkpoint().sequence);
+        let session = shard.session()?.id.clone();
+        let position = shard.checkpoint().sequence;
         Some((state.key_of(id), GuildCopyPosition { session, position }))
     });
     needs.collect()

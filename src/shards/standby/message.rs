@@ -131,10 +131,12 @@ mod tests {
     fn every_message_of_version_1_is_still_read_and_written_the_same() {
         let shard = ShardId(300);
         let reach = Reach { session: SessionId("ab".to_owned()), position: Sequence(300) };
-        let (guild, up_to) = (GuildId(7), Sequence(300));
+        let guild = GuildId(7);
+        let up_to = Sequence(300);
         let records =
             |is_last| Item::Records { shard, guild, up_to, is_last, bytes: vec![1, 2, 255] };
-        let (name, payload) = ("GUILD_UPDATE".to_owned(), "{}".to_owned());
+        let name = "GUILD_UPDATE".to_owned();
+        let payload = "{}".to_owned();
         let begin = Item::Begin { shard, reach: reach.clone(), own: Some(5), guilds: vec![guild] };
         let change = Item::Change { shard, name, sequence: up_to, payload };
         let position = Item::Position { shard, position: up_to, committed: Sequence(2) };

@@ -146,7 +146,8 @@ impl GuildCopies {
     fn send_to(&self, to: NodeId) -> Standby {
         let (wanted, shards) = watch::channel(BTreeSet::new());
         let (unserved, unserved_until) = watch::channel(None);
-        let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
+        let guilds = self.guilds.clone();
+        let transport = self.transport.clone();
         let (complete, is_complete) = watch::channel(0);
         let copy_sender =
             GuildCopySender { guilds, transport, to, wanted: shards, unserved, complete };
@@ -163,7 +164,9 @@ impl GuildCopies {
         session: SessionId,
         guilds: GuildReader,
     ) -> AbortOnDropHandle<bool> {
-        let (me, transport, states) = (self.me, self.transport.clone(), self.states.clone());
+        let me = self.me;
+        let transport = self.transport.clone();
+        let states = self.states.clone();
         let turns = Arc::clone(&self.fetches);
         let fetcher = GuildCopyFetcher { me, transport, states, shard, session, guilds, turns };
         AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
@@ -171,14 +174,16 @@ impl GuildCopies {
 
     /// Fetches the lists of members of a shard that has started here, if it has come from another node.
     pub(crate) fn fetch_lists(&self, shard: ShardId, guilds: GuildReader) -> AbortOnDropHandle<()> {
-        let (me, states) = (self.me, self.states.clone());
+        let me = self.me;
+        let states = self.states.clone();
         let nodes = move || others(&states.borrow(), me);
         AbortOnDropHandle::new(self.bots.spawn(self.lists.clone().after_move(shard, guilds, nodes)))
     }
 
     /// For the end of this node.
     pub(crate) fn handover(&self) -> GuildCopyHandover {
-        let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
+        let guilds = self.guilds.clone();
+        let transport = self.transport.clone();
         GuildCopyHandover { me: self.me, guilds, transport }
     }
 }

@@ -116,7 +116,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_that_loses_a_guild_while_it_is_sent_does_not_end_as_complete() {
-        let (folder, shard) = (tempfile::TempDir::new().unwrap(), ShardId(0));
+        let folder = tempfile::TempDir::new().unwrap();
+        let shard = ShardId(0);
         fs::write(folder.path().join("identity"), "").unwrap();
         let guilds = Guilds::open(folder.path());
         let mut copy = guilds.shard(shard, None, Sequence(0));

@@ -83,7 +83,8 @@ fn options(
     }
     let mut filled = Vec::new();
     for option in declared {
-        let (name, kind) = (text(&option["name"]), &option["type"]);
+        let name = text(&option["name"]);
+        let kind = &option["type"];
         let given = say.options.get(&name).filter(|value| !value.is_null());
         if say.focused.as_ref() == Some(&name) {
             let typed = given.map(text).unwrap_or_default();
@@ -105,7 +106,8 @@ fn value(
     given: &Value,
     data: &mut Value,
 ) -> Result<Value, String> {
-    let (typed, choices) = (text(given), elements(&option["choices"]));
+    let typed = text(given);
+    let choices = elements(&option["choices"]);
     if !choices.is_empty() {
         let values = choices.iter().map(|choice| &choice["value"]);
         let is_it = |value: &&Value| {
@@ -135,8 +137,8 @@ fn value(
         option_type::ROLE => room.resolve(&["roles"], given, data),
         option_type::MENTIONABLE => room.resolve(&["members", "roles"], given, data),
         option_type::CHANNEL => {
-            let (id, types) =
-                (room.resolve(&["channels"], given, data)?, elements(&option["channel_types"]));
+            let id = room.resolve(&["channels"], given, data)?;
+            let types = elements(&option["channel_types"]);
             let fits = types.is_empty()
                 || types.contains(&data["resolved"]["channels"][text(&id)]["type"]);
             if fits { Ok(id) } else { Err("the channel has the wrong type".to_owned()) }

@@ -43,7 +43,8 @@ pub(super) fn press(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Inter
     }
     let label =
         [&component["label"], &component["emoji"]["name"]].into_iter().find_map(Value::as_str);
-    let (label, channel) = (label.unwrap_or(custom_id).to_owned(), id_of(&message["channel_id"]));
+    let label = label.unwrap_or(custom_id).to_owned();
+    let channel = id_of(&message["channel_id"]);
     Ok(Interaction { kind: TurnKind::Component, data, channel, message: Some(message), label })
 }
 
@@ -66,7 +67,8 @@ pub(super) fn submit(room: &Room<'_>, custom_id: &str, say: &Say) -> Result<Inte
     let mut data = json!({ "custom_id": custom_id });
     data["components"] = filled(room, &modal, say, &mut data)?["components"].take();
     let message = turn.source.and_then(|id| lock(&room.core.rest.messages).find(id));
-    let (channel, label) = (Some(turn.channel), text(&modal["title"]));
+    let channel = Some(turn.channel);
+    let label = text(&modal["title"]);
     Ok(Interaction { kind: TurnKind::Modal, data, channel, message, label })
 }
 
@@ -133,8 +135,8 @@ fn chosen(
 ) -> Result<Value, String> {
     let options = elements(&menu["options"]);
     let usual = if menu["type"] == kind::CHECKBOX_GROUP { options.len() as u64 } else { 1 };
-    let (least, most) =
-        (menu["min_values"].as_u64().unwrap_or(1), menu["max_values"].as_u64().unwrap_or(usual));
+    let least = menu["min_values"].as_u64().unwrap_or(1);
+    let most = menu["max_values"].as_u64().unwrap_or(usual);
     if !(least..=most).contains(&(values.len() as u64)) {
         return Err(format!("choose at least {least} and at most {most}"));
     }

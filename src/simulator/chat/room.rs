@@ -41,8 +41,8 @@ impl<'a> Room<'a> {
         let part = core.part_of(HOME)?;
         let mut part = Some(part.lock()).filter(|part| part.generating)?;
         let _ = part.cause(|world| world.join_home(UnixMillis::now()).ok_or(()));
-        let (whole, members) =
-            (part.world.guild_value(HOME)?, part.world.members(HOME, Vec::new()));
+        let whole = part.world.guild_value(HOME)?;
+        let members = part.world.members(HOME, Vec::new());
         let guild = json!({
             "name": whole["name"], "owner_id": whole["owner_id"], "channels": whole["channels"], "roles": whole["roles"],
             "members": members, "direct_id": direct(owner_id())["id"],
@@ -110,7 +110,8 @@ impl<'a> Room<'a> {
         if content.trim().is_empty() || content.chars().count() > compose::CONTENT_CHARS_MAX {
             return Err("a message needs 1 to 2,000 characters".to_owned());
         }
-        let (id, (channel, place, _)) = (self.core.rest.new_id(), self.channel(channel)?);
+        let id = self.core.rest.new_id();
+        let (channel, place, _) = self.channel(channel)?;
         let mut message =
             compose::blank((id, channel), &user(owner_id()).into(), UnixMillis::now());
         let names = |sign: &str, id: u64| content.contains(&format!("<@{sign}{id}>"));
@@ -144,7 +145,8 @@ impl<'a> Room<'a> {
     /// Sends an interaction, and returns its id.
     pub(super) fn interact(&self, interaction: Interaction) -> Result<u64, String> {
         let Interaction { kind, data, channel, message, label } = interaction;
-        let (id, (channel, place, object)) = (self.core.rest.new_id(), self.channel(channel)?);
+        let id = self.core.rest.new_id();
+        let (channel, place, object) = self.channel(channel)?;
         let is_direct = place != ChannelPlace::Guild(HOME);
         let mut turn = Turn::new(id, kind, channel);
         turn.token = Some(token_of(id, (channel, if is_direct { 0 } else { HOME.0 }), id));

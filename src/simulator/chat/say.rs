@@ -140,8 +140,10 @@ impl Say {
 /// Collects the answers until the bot is quiet. A deferred answer is waited for.
 async fn outcome(core: &SimulatorCore, id: u64, wait: Duration, quiet: Duration) -> Outcome {
     let mut outcome = Outcome { id: id.to_string(), ..Outcome::default() };
-    let (mut changes, limit) = (core.chat.0.subscribe(), Instant::now() + wait);
-    let (mut seen, mut end) = (0, limit);
+    let mut changes = core.chat.0.subscribe();
+    let limit = Instant::now() + wait;
+    let mut seen = 0;
+    let mut end = limit;
     loop {
         for entry in &changes.borrow_and_update().entries {
             if entry.revision > seen && entry.turn.as_ref() == Some(&outcome.id) {

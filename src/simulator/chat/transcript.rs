@@ -182,8 +182,8 @@ impl Chat {
             turn.kind != TurnKind::Autocomplete && turn.at.elapsed() < ANSWERS_WITHIN
         };
         self.0.send_modify(|transcript| {
-            let (named, latest) =
-                (transcript.turns.iter().find(is_named), transcript.turns.iter().find(is_recent));
+            let named = transcript.turns.iter().find(is_named);
+            let latest = transcript.turns.iter().find(is_recent);
             // After a press, many bots edit the message with the token of the command that has sent it.
             let has_pressed = |turn: &&Turn| kind == EntryKind::Edit && turn.source == id_of(&data);
             let pressed = named.into_iter().chain(latest).find(has_pressed);
@@ -229,7 +229,8 @@ impl Transcript {
         self.revision += 1;
         let (turn, after_ms) =
             turn.map(|turn| (turn.id.to_string(), whole_millis(turn.at.elapsed()))).unzip();
-        let (revision, at) = (self.revision, UnixMillis::now().0);
+        let revision = self.revision;
+        let at = UnixMillis::now().0;
         self.entries.push_back(Entry {
             revision,
             at,

@@ -35,7 +35,8 @@ impl Sent {
     pub(super) fn read(headers: &HeaderMap, bytes: &[u8]) -> Option<Self> {
         let kind =
             headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("");
-        let (mut fields, mut files) = (Map::new(), Vec::new());
+        let mut fields = Map::new();
+        let mut files = Vec::new();
         if let Some((_, boundary)) = kind.split_once("boundary=") {
             let boundary = format!("--{}", boundary.split(';').next()?.trim_matches('"'));
             let starts: Vec<usize> = memmem::find_iter(bytes, boundary.as_bytes()).collect();

@@ -111,7 +111,8 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
         };
         message["attachments"] = (1..).zip(files).map(file).collect();
     }
-    let (old, new) = (flags(message), json["flags"].as_u64());
+    let old = flags(message);
+    let new = json["flags"].as_u64();
     message["flags"] = ((new.unwrap_or(old) & EDITABLE) | (old & !(LOADING | EDITABLE))).into();
     Ok(())
 }

@@ -25,7 +25,8 @@ pub(crate) async fn name_gaps(
     request: Request,
     next: Next,
 ) -> Response {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let response = next.run(request).await;
     let is_gap = response.status() == StatusCode::METHOD_NOT_ALLOWED
         || response.extensions().get::<NoRoute>().is_some();

@@ -94,7 +94,8 @@ pub(crate) async fn limit(
     };
     let request = Request::from_parts(head, body);
     travel().await;
-    let (at_ms, mut ruling) = (core.now_ms(), judge(&core, &request, address));
+    let at_ms = core.now_ms();
+    let mut ruling = judge(&core, &request, address);
     ruling.add_reset_time(UnixMillis::now());
     let line = format!("{} {}", request.method(), request.uri().path());
     let mut response = match ruling.refusal {
@@ -111,7 +112,8 @@ pub(crate) async fn limit(
 }
 
 fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Ruling {
-    let (path, now) = (request.uri().path(), Instant::now());
+    let path = request.uri().path();
+    let now = Instant::now();
     let is_interaction = path.starts_with("/interactions/")
         || path.starts_with(&format!("/webhooks/{}/", bot_id(core.options.seed)));
     let has_token = request.headers().contains_key(header::AUTHORIZATION);

@@ -205,7 +205,8 @@ async fn search(
     Path(guild): Path<u64>,
     Query(page): Query<Page>,
 ) -> Response {
-    let (limit, prefix) = (page.limit.clamp(1, MEMBERS_MAX), page.query);
+    let limit = page.limit.clamp(1, MEMBERS_MAX);
+    let prefix = page.query;
     let query =
         MembersQuery { guild: GuildId(guild), prefix, limit, users: Vec::new(), nonce: None };
     found(&core, &query, 0).map_or_else(unknown_guild, |members| ok(members.into()))

@@ -55,7 +55,8 @@ impl HiddenLimit {
     pub(super) fn resource(&self, attempt: RestAttempt<'_>) -> Option<String> {
         let (method, rest) = self.requests.split_once(" /")?;
         let (pattern, text) = rest.split_once(' ').unwrap_or((rest, ""));
-        let (mut segments, mut resource) = (attempt.path.trim_matches('/').split('/'), Vec::new());
+        let mut segments = attempt.path.trim_matches('/').split('/');
+        let mut resource = Vec::new();
         for wanted in pattern.split('/') {
             match (wanted, segments.next()?) {
                 (":each", segment) => resource.push(segment),

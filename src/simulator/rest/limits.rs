@@ -180,8 +180,8 @@ impl RestRules {
             return Ruling::cloudflare(*until - now);
         }
         let hidden = self.limits.hidden.iter().find_map(|limit| {
-            let (resource, HiddenLimit { requests: name, size, window_ms, sign }) =
-                (limit.resource(attempt)?, limit.clone());
+            let resource = limit.resource(attempt)?;
+            let HiddenLimit { requests: name, size, window_ms, sign } = limit.clone();
             Some((sign, Allowance { name, resource, size, window_ms }))
         });
         let shown_as = |wanted| {
@@ -440,7 +440,8 @@ mod tests {
 
     #[test]
     fn reactions_share_a_bucket_and_have_a_hidden_limit() {
-        let (mut rules, now) = (RestRules::new(RestLimits::default()), Instant::now());
+        let mut rules = RestRules::new(RestLimits::default());
+        let now = Instant::now();
 
         let answers = ["PUT", "PUT", "PUT", "DELETE", "DELETE", "DELETE"].map(|method| {
             let ruling = rules.judge(
@@ -458,7 +459,8 @@ mod tests {
     fn invalid_answers_ban_their_address_with_a_page_without_via() {
         let limits = RestLimits { ban_after: 2, ..RestLimits::default() };
         let limits = RestLimits { forbidden_channels: vec![1], busy_channels: vec![2], ..limits };
-        let (mut rules, now) = (RestRules::new(limits), Instant::now());
+        let mut rules = RestRules::new(limits);
+        let now = Instant::now();
         let mut get = |id: u8, from| {
             rules.judge(RestAttempt::new("GET", &format!("/channels/{id}")), from, now)
         };

@@ -49,7 +49,8 @@ pub(crate) struct Messages {
 
 impl Messages {
     pub(crate) fn keep(&mut self, message: &Value, place: ChannelPlace, original_of: Option<&str>) {
-        let (id, token) = (id_of(message).unwrap_or(0), original_of.map(str::to_owned));
+        let id = id_of(message).unwrap_or(0);
+        let token = original_of.map(str::to_owned);
         self.by_id.insert(id, (message.clone(), place));
         self.originals.extend(token.clone().map(|token| (token, id)));
         let queue = &mut self.queues[usize::from(place.is_in_chat())];
@@ -160,7 +161,8 @@ pub(crate) fn announce(
             let Some(part) = part_with(core, guild) else { return };
             let mut data = data.clone();
             data["guild_id"] = guild.to_string().into();
-            let (event, mut part) = (WorldEvent::of(in_guild, &data), part.lock());
+            let event = WorldEvent::of(in_guild, &data);
+            let mut part = part.lock();
             part.announce(guild, in_guild, &event.data.as_str().into());
             part.history.note(event);
         }
@@ -234,7 +236,8 @@ pub(super) fn edit(
     if !was_loading {
         message["edited_timestamp"] = text_of_time(UnixMillis::now()).into();
     }
-    let (message, place) = (message.clone(), *place);
+    let message = message.clone();
+    let place = *place;
     drop(messages);
     if place.is_in_chat() {
         core.chat.answer(EntryKind::Edit, message.clone(), token);

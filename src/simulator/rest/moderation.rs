@@ -318,7 +318,8 @@ async fn assign(
     method: Method,
 ) -> Answer {
     in_guild(&core, guild, |guild| {
-        let (mut member, role) = (guild.find(Members, user)?, guild.find(Roles, role)?);
+        let mut member = guild.find(Members, user)?;
+        let role = guild.find(Roles, role)?;
         let is_wanted = method == Method::PUT;
         // Without a change there is no event, or a bot that assigns roles at each update would never stop.
         if let Some(roles) =

@@ -100,7 +100,8 @@ pub(crate) fn interact(
     data: &Value,
     message: Option<&Value>,
 ) -> Result<u64, HappenError> {
-    let (part, id) = (core.part_of(guild).ok_or(HappenError::NotJoined)?, core.rest.new_id());
+    let part = core.part_of(guild).ok_or(HappenError::NotJoined)?;
+    let id = core.rest.new_id();
     let sent = part.lock().cause(|world| {
         let invented = world.happen(guild, EventKind::InteractionCreate, UnixMillis::now())?;
         let mut event: Value = serde_json::from_str(&invented.data).expect("events are JSON");
@@ -123,7 +124,8 @@ pub(crate) fn interact(
         if let Some(message) = message {
             about["interacted_message_id"] = message["id"].clone();
         }
-        let (source, at) = (message.and_then(id_of), Instant::now());
+        let source = message.and_then(id_of);
+        let at = Instant::now();
         let mut uses = lock(&core.rest.uses);
         uses.0.insert(id, Use { about, source, at, is_acknowledged: false, messages: Vec::new() });
         if uses.0.len() > KEPT_MAX {

@@ -37,7 +37,8 @@ impl WorldEvent {
 
     /// Shows a message's content only to sessions with the intent for it.
     pub(crate) fn protect(&mut self, content: &Value) {
-        let (key, value) = ("\"content\":", content.to_string());
+        let key = "\"content\":";
+        let value = content.to_string();
         let start = self.data.find(&format!("{key}{value}")).map(|at| at + key.len());
         self.content.extend(start.map(|start| start..start + value.len()));
     }

@@ -185,7 +185,8 @@ pub(super) fn draw_members(random: &mut Random) -> u32 {
 /// fit into Discord's limit for each shard, no shard exceeds it, because Discord would not let a bot run with so few
 /// shards otherwise.
 fn guilds_of(seed: u64, guilds: u64, total: ShardTotal, shard: ShardId) -> u64 {
-    let (mut first, mut end) = (0, total.get());
+    let mut first = 0;
+    let mut end = total.get();
     let mut count = guilds;
     while end - first > 1 {
         let middle = first + (end - first) / 2;

@@ -95,7 +95,8 @@ impl Guild {
 
     /// The id of the `n`th thing of this kind. It was created at some time after the guild.
     pub(super) const fn facet_id(&self, facet: Facet, n: u32) -> u64 {
-        let (born, number) = (self.born(), self.facet(facet, n));
+        let born = self.born();
+        let number = self.facet(facet, n);
         let life = WORLD_END.0.saturating_sub(born.0) + 1;
         snowflake_at(UnixMillis(born.0 + (number >> 22) % life), number)
     }

@@ -153,7 +153,8 @@ mod tests {
             counts[shard_for_guild(id, total).0 as usize] += 1;
         }
 
-        let (most, least) = (counts.iter().max().unwrap(), counts.iter().min().unwrap());
+        let most = counts.iter().max().unwrap();
+        let least = counts.iter().min().unwrap();
 
         assert!(most - least < 5_000, "{counts:?}");
     }

@@ -25,7 +25,8 @@ pub(super) fn push_time(text: &mut String, time: UnixMillis) {
     let millis = i64::try_from(time.0).unwrap_or(i64::MAX);
     let instant = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX);
     let at = Offset::UTC.to_datetime(instant);
-    let (date, clock) = (at.date(), at.time());
+    let date = at.date();
+    let clock = at.time();
     let fields = [
         (date.year(), 1_000, '-'),
         (i16::from(date.month()), 10, '-'),

@@ -26,7 +26,8 @@ impl EventHandler for Answers {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (token, node) = (env::var("DISCORD_TOKEN")?, env::var("APOLO_GATEWAY_URL")?);
+    let token = env::var("DISCORD_TOKEN")?;
+    let node = env::var("APOLO_GATEWAY_URL")?;
     let http = HttpBuilder::new(token).proxy(node).ratelimiter_disabled(true).build();
     let intents = GatewayIntents::GUILDS | GatewayIntents::GUILD_MESSAGES;
     let mut client = ClientBuilder::new_with_http(http, intents).event_handler(Answers).await?;

@@ -8,7 +8,8 @@ use twilight_gateway::{
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (token, node) = (env::var("DISCORD_TOKEN")?, env::var("APOLO_GATEWAY_URL")?);
+    let token = env::var("DISCORD_TOKEN")?;
+    let node = env::var("APOLO_GATEWAY_URL")?;
     let address = node.trim_start_matches("http://");
     let http = twilight_http::Client::builder()
         .token(token.clone())

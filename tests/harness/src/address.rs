@@ -34,7 +34,8 @@ fn reserve(port: u16) -> bool {
     });
     // A process can take its own locks again.
     static TRIED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let (l_type, l_whence) = (libc::F_WRLCK as _, libc::SEEK_SET as _);
+    let l_type = libc::F_WRLCK as _;
+    let l_whence = libc::SEEK_SET as _;
     let byte = libc::flock { l_type, l_whence, l_start: port.into(), l_len: 1, l_pid: 0 };
     TRIED.lock().expect("no panic").insert(port) && fcntl(&*FILE, FcntlArg::F_SETLK(&byte)).is_ok()
 }

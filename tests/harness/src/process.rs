@@ -128,11 +128,12 @@ impl Process {
         };
         let mut connection =
             timeout(DEADLINE, connected).await.expect("an answer").expect("it is let in");
-        let ((record, got), (orders, mut ordered)) =
-            (watch::channel(got), mpsc::unbounded_channel());
+        let (record, got) = watch::channel(got);
+        let (orders, mut ordered) = mpsc::unbounded_channel();
         connection.beat(Duration::ZERO, HEARTBEAT_EVERY);
         let task = tokio::spawn(async move {
-            let (mut reads, mut hangs_after) = (true, None);
+            let mut reads = true;
+            let mut hangs_after = None;
             let Closed(code) = loop {
                 tokio::select! {
                     biased;

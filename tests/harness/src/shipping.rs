@@ -127,7 +127,8 @@ impl Rig {
     }
 
     fn prepare_logins(&self) {
-        let (home, bin) = (self.home.display(), self.home.join("bin"));
+        let home = self.home.display();
+        let bin = self.home.join("bin");
         fs::create_dir_all(&bin).expect("a folder");
         symlink(self.machines.nodes.program.clone(), bin.join("apolo")).expect("a link");
         // `/run` is the test's own.

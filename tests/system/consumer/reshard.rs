@@ -19,7 +19,9 @@ async fn a_consumer_stays_connected_and_learns_the_new_total_and_the_guilds_of_t
     command.args(["reshard", "2", "--yes", "--pause-max=20s", "--data-dir"]);
     let command = command.arg(beside.directory.path().join("data")).kill_on_drop(true);
     let changed = tokio::spawn(command.output());
-    let (mut total, mut lists, mut messages) = (None, BTreeMap::new(), BTreeSet::new());
+    let mut total = None;
+    let mut lists = BTreeMap::new();
+    let mut messages = BTreeSet::new();
     let deadline = tokio::time::Instant::now() + super::DEADLINE * 2;
     while lists.len() < 3 {
         assert!(tokio::time::Instant::now() < deadline, "{total:?}, {lists:?}");

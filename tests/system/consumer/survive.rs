@@ -104,7 +104,8 @@ pub(super) async fn connect(address: SocketAddr) -> Consumer {
 async fn no_event_is_lost_when_node_and_consumer_are_killed() {
     let discord = discord_for_kills(4, 200.0).await;
     let directory = tempfile::tempdir().expect("a directory");
-    let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
+    let data = directory.path().join("data");
+    let places = [free_address(), free_address()];
     let mut handled = Handled::default();
 
     let kills = async {

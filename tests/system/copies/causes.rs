@@ -42,7 +42,8 @@ fn messages(status: &str) -> Vec<String> {
 /// The texts of the causes that the dashboard gets.
 async fn on_dashboard(machines: &Machines, nth: usize) -> Vec<String> {
     let url = format!("http://{}/api/v1/status/stream", machines.nodes.addresses[nth].http);
-    let (mut stream, mut text) = (reqwest::get(url).await.expect("it answers"), String::new());
+    let mut stream = reqwest::get(url).await.expect("it answers");
+    let mut text = String::new();
     let status: Value = loop {
         text += &String::from_utf8_lossy(&stream.chunk().await.expect("it reads").expect("more"));
         let data =
@@ -59,7 +60,8 @@ async fn on_dashboard(machines: &Machines, nth: usize) -> Vec<String> {
 
 /// Waits until both screens have only one message, with these parts in the terminal.
 async fn tells(machines: &Machines, nth: usize, trouble: &str, parts: &[&str]) {
-    let (mut status, mut page) = (String::new(), Vec::new());
+    let mut status = String::new();
+    let mut page = Vec::new();
     let has_one = async || {
         page = on_dashboard(machines, nth).await;
         tokio::time::sleep(WRITE_EVERY).await;
@@ -149,10 +151,12 @@ async fn a_crash_at_each_start_a_lost_machine_and_no_quorum_are_one_message_each
     set_habit(&machines, "broken", &[]);
     machines.succeed(0, "apolo deploy");
     is_well(&machines, 0).await;
-    let (at, counted) = (machines.places(0).await[0], restarts(&machines, 0).await);
+    let at = machines.places(0).await[0];
+    let counted = restarts(&machines, 0).await;
     assert!(counted >= 7, "three on each of two machines, and one on the third: {counted}");
 
-    let (next, last) = ((at + 1) % 3, (at + 2) % 3);
+    let next = (at + 1) % 3;
+    let last = (at + 2) % 3;
     machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
     let lost = format!("degraded: {} is lost, and has not answered", name(at));
     tells(&machines, last, "lost", &[&lost, "Start it"]).await;
@@ -238,7 +242,8 @@ async fn a_deploy_warns_if_its_old_process_is_killed() {
     let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
     machines.start(0, "apolo run -- node answers.mjs");
     machines.places(0).await;
-    let (old, mut deploy) = (machines.bots(0).remove(0), machines.typed(0, "apolo deploy"));
+    let old = machines.bots(0).remove(0);
+    let mut deploy = machines.typed(0, "apolo deploy");
     let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());
     until("the new process", async || machines.bots(0).len() == 2).await;
 

@@ -6,7 +6,8 @@ use super::*;
 async fn a_deploy_names_a_forgotten_build_and_a_changed_token() {
     let Some(machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
     let at = machines.places(0).await[0];
-    let (folder, other) = (machines.folder(at), (at + 1) % 3);
+    let folder = machines.folder(at);
+    let other = (at + 1) % 3;
     for (path, text) in [("dist/bot.js", "new".to_owned()), (".git/HEAD", "5f".repeat(20))] {
         fs::create_dir(folder.join(path).parent().unwrap()).unwrap();
         fs::write(folder.join(path), text).unwrap();

@@ -29,7 +29,8 @@ async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process()
         || (0..3).all(|nth| nodes.apolo(nth, &["logs", "-n1"]).stdout.ends_with(b"] 5000\n"));
     until("the flood", async || have_all()).await;
     let host = (0..3).find(|nth| nodes.log(*nth).contains("last words")).unwrap();
-    let (other, followed) = ((host + 1) % 3, nodes.file(0, "followed"));
+    let other = (host + 1) % 3;
+    let followed = nodes.file(0, "followed");
     let tail = prints(other, &["logs", "--tail", "50"]);
     let advised: Vec<_> = tail.split('`').nth(1).expect("a command").split(' ').skip(1).collect();
     assert!(!tail.contains("last words") && prints(other, &advised).ends_with("] last words"));
@@ -85,7 +86,8 @@ async fn neither_an_exit_with_status_0_nor_a_start_after_a_stop_is_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_error_and_the_events_outlast_failing_starts_a_kill_and_a_stop() {
     let Some(mut machines) = Machines::allowing_all(Library::DiscordJs).await else { return };
-    let (run, folder) = ("apolo run -- node answers.mjs", machines.folder(0));
+    let run = "apolo run -- node answers.mjs";
+    let folder = machines.folder(0);
     let saved = |name| folder.join("apolo-data/history").join(name);
     let has = |name, text| fs::read_to_string(saved(name)).is_ok_and(|log| log.contains(text));
     machines.start(0, run);

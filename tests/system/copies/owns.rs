@@ -79,7 +79,8 @@ async fn other_code_is_named_and_the_website_follows_a_deploy_that_stops_first()
     let flags = "--web-forward 7480:8080 --deploy stop-first";
     let Some(machines) = cluster_with(Library::DiscordJs, JS_WEBSITE, flags).await else { return };
     let at = machines.places(0).await[0];
-    let (edited, other) = ((at + 1) % 3, (at + 2) % 3);
+    let edited = (at + 1) % 3;
+    let other = (at + 2) % 3;
 
     let status = machines.succeed(other, "apolo status");
     assert!(!status.contains("code differs"), "{status}");

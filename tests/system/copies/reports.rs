@@ -56,7 +56,8 @@ lose_nothing! {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_bot_that_hangs_beside_its_sockets_threads_is_restarted_and_loses_nothing() {
-    let (habits, flags) = ([("threads", "")], format!("{PATIENT} --hang-timeout 8s"));
+    let habits = [("threads", "")];
+    let flags = format!("{PATIENT} --hang-timeout 8s");
     let Some((mut machines, at)) = cluster_with(DiscordJs, &habits, &flags).await else { return };
 
     machines.suffer(&[(0, Trouble::BotHangs)]).await;
@@ -69,7 +70,8 @@ async fn a_bot_that_hangs_beside_its_sockets_threads_is_restarted_and_loses_noth
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_manager_counts_the_guilds_of_all_six_shards_during_a_deploy() {
-    let (library, habits) = (Library::ShardingManager, [("counts", "6")]);
+    let library = Library::ShardingManager;
+    let habits = [("counts", "6")];
     let Some((machines, at)) = cluster_with(library, &habits, PATIENT).await else { return };
 
     machines.succeed(at, "apolo deploy");

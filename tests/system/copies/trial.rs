@@ -68,7 +68,8 @@ async fn own_start(library: Library) -> Duration {
     for time in &mut times {
         let mut machines = Machines::allowing_all(library).await.expect("the test has its network");
         machines.keep_writing(WRITE_EVERY);
-        let (discord, bot) = (machines.nodes.discord.addr(), library.command());
+        let discord = machines.nodes.discord.addr();
+        let bot = library.command();
         let line = format!("apolo exec --gateway http://{discord} -- {bot}");
         let began = Instant::now();
         machines.start(0, &line);

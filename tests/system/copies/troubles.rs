@@ -55,7 +55,8 @@ async fn a_drain_leaves_the_working_process_while_its_successors_crash_after_rea
         return;
     };
     until("the bot is ready", async || machines.bots(at).len() == 1).await;
-    let (old, others) = (machines.bots(at), [(at + 1) % 3, (at + 2) % 3]);
+    let old = machines.bots(at);
+    let others = [(at + 1) % 3, (at + 2) % 3];
     others.iter().for_each(|nth| give(&machines, *nth, "fragile", "2"));
 
     machines.succeed(at, &format!("apolo drain {}", name(at)));
@@ -167,13 +168,14 @@ async fn the_same_process_answers_after_thirty_seconds_without_a_quorum() {
     let Some(mut machines) = cluster(Library::DiscordJs, "").await else { return };
     let at = machines.places(0).await[0];
     machines.answers().await;
-    let (bot, others) = (machines.bots(at), [(at + 1) % 3, (at + 2) % 3]);
+    let bot = machines.bots(at);
+    let others = [(at + 1) % 3, (at + 2) % 3];
 
     for _ in 0..3 {
         machines.suffer(&others.map(|nth| (0, Trouble::PowerOff(nth)))).await;
         machines.suffer(&[(30, Trouble::Return(others[0]))]).await;
-        let (answers, started) =
-            (machines.reported(at, "answered ").len(), tokio::time::Instant::now());
+        let answers = machines.reported(at, "answered ").len();
+        let started = tokio::time::Instant::now();
         until("an answer", async || machines.reported(at, "answered ").len() > answers).await;
         eprintln!("the first answer came {:.1?} after the second node's start", started.elapsed());
         machines.suffer(&[(0, Trouble::Return(others[1]))]).await;

@@ -115,7 +115,8 @@ async fn a_bot_whose_data_was_not_seen_is_stopped_and_started_on_its_node() {
 #[ignore = "needs TRIAL_FROM"]
 async fn an_old_leader_leaves_the_bot_on_an_upgraded_node_that_is_drained() {
     let Some(mut upgrade) = Upgrade::begin(APPENDS, "--bot-moves never").await else { return };
-    let (home, old) = (upgrade.home, upgrade.others[0]);
+    let home = upgrade.home;
+    let old = upgrade.others[0];
     upgrade.restart(home).await;
     upgrade.machines.answers().await;
     if upgrade.machines.nodes.leader().await != old {

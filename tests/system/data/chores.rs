@@ -109,7 +109,8 @@ impl Rig {
     }
 
     async fn drain_and_reboot(&mut self) {
-        let (home, node) = (self.home, name(self.home));
+        let home = self.home;
+        let node = name(self.home);
         self.apolo(home, &format!("apolo drain {node}"), 0).await;
         self.leave_time_to_move().await;
         self.machines.stop(home, "TERM").await;

@@ -252,7 +252,8 @@ impl Rig {
 
     /// Waits until the bot has answered some more messages, and saved if it does so while it runs.
     pub(super) async fn earns_coins(&self) {
-        let (answered, saved) = (self.count("answered"), self.count("saved"));
+        let answered = self.count("answered");
+        let saved = self.count("saved");
         until("the bot answers", async || self.count("answered") >= answered + 4).await;
         if self.case.storage != Storage::OnlyAtExit {
             until("the bot saves", async || self.count("saved") > saved).await;

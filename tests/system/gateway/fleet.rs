@@ -302,7 +302,8 @@ impl Ledger {
 
 impl Permits for Ledger {
     fn acquire(&self, shard: ShardId) -> BoxFuture<'static, Result<Permit, PermitError>> {
-        let (free, bucket) = (Arc::clone(&self.free), shard.0 % self.buckets);
+        let free = Arc::clone(&self.free);
+        let bucket = shard.0 % self.buckets;
         async move {
             loop {
                 let mut buckets = free.lock().await;

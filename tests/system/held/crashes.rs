@@ -61,8 +61,10 @@ impl CarelessBot {
     }
 
     fn send(&mut self, name: &str) {
-        let (guilds, number) = (self.nodes.guilds(), self.sent.len());
-        let (guild, user) = (guilds[number * 11 % guilds.len()], (1 << 40) + number as u64);
+        let guilds = self.nodes.guilds();
+        let number = self.sent.len();
+        let guild = guilds[number * 11 % guilds.len()];
+        let user = (1 << 40) + number as u64;
         self.sent.push(command(&self.nodes.discord, guild, user, name));
     }
 
@@ -95,7 +97,8 @@ impl CarelessBot {
     /// Checks that commands were withheld and counted, that their users were told, and that none of them has run.
     async fn has_withheld_commands(&self) {
         let failed = self.nodes.metric(r#"apolo_held_commands_total{outcome="failed"}"#).await;
-        let (told, began) = (self.showing(RETRY), self.reported("began"));
+        let told = self.showing(RETRY);
+        let began = self.reported("began");
         assert!(failed > 0.0 && told.len() as f64 == failed, "{failed} {told:?}\n{}", self.log());
         assert!(!told.iter().any(|id| began.contains(&id.to_string())));
     }

@@ -20,21 +20,23 @@ async fn most_commands_outlive_the_machine_of_a_bot_that_needs_twenty_seconds() 
     machines.form("--hold-commands 60s --bot-moves always --repeats on").await;
     (0..3).for_each(|nth| fs::write(machines.folder(nth).join("slow"), "20").expect("a file"));
     let guilds = machines.nodes.guilds();
-    let (mut answered, mut sent) = (0_usize, 0_usize);
+    let mut answered = 0_usize;
+    let mut sent = 0_usize;
 
     for round in 1..=rounds {
         let lost = machines.places(0).await[0];
         let starts = |machines: &Machines| {
             (0..3).map(|nth| machines.reported(nth, "ready ").len()).sum::<usize>()
         };
-        let (before, mut ids, mut pace) =
-            (starts(&machines), Vec::new(), interval(Duration::from_millis(100)));
+        let before = starts(&machines);
+        let mut ids = Vec::new();
+        let mut pace = interval(Duration::from_millis(100));
         machines.suffer(&[(0, Trouble::PowerOff(lost))]).await;
         while starts(&machines) == before {
             assert!(ids.len() < 900, "the bot is not back: {}", machines.nodes.last_lines());
             // The step visits all shards within a second.
-            let (guild, user) =
-                (guilds[ids.len() * 11 % guilds.len()], (1 << 40) + sent + ids.len());
+            let guild = guilds[ids.len() * 11 % guilds.len()];
+            let user = (1 << 40) + sent + ids.len();
             ids.push(command(&machines.nodes.discord, guild, user as u64, "public"));
             pace.tick().await;
         }

@@ -326,7 +326,8 @@ async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests
     bot.kill(600).await;
     let memory =
         async || bot.nodes.metric("process_resident_memory_bytes").await / f64::from(1 << 20);
-    let (before, earlier) = (memory().await, bot.nodes.discord.rest_records().len());
+    let before = memory().await;
+    let earlier = bot.nodes.discord.rest_records().len();
 
     let mut pace = interval(Duration::from_millis(5));
     for guild in bot.guilds.iter().cycle().take(10_000) {
@@ -335,7 +336,8 @@ async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests
     }
     bot.until("the room is full", async || bot.held().await.failed >= 8_900).await;
 
-    let (held, grown) = (bot.held().await, memory().await - before);
+    let held = bot.held().await;
+    let grown = memory().await - before;
     let requests = bot.nodes.discord.rest_records().split_off(earlier);
     let mut statuses = BTreeMap::<u16, usize>::new();
     requests.iter().for_each(|request| *statuses.entry(request.status).or_default() += 1);

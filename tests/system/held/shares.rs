@@ -6,7 +6,8 @@ use super::*;
 impl HeldBot {
     /// Sends ten commands a second until `is_over`, which gets their number. Returns the percentage that is answered.
     async fn answered_share(&self, mut is_over: impl AsyncFnMut(usize) -> bool) -> usize {
-        let (mut ids, mut pace) = (Vec::new(), interval(Duration::from_millis(100)));
+        let mut ids = Vec::new();
+        let mut pace = interval(Duration::from_millis(100));
         while !is_over(ids.len()).await {
             ids.push(self.command("public", self.guilds[ids.len() * 11 % self.guilds.len()]));
             pace.tick().await;

@@ -28,7 +28,8 @@ async fn a_member_renews_the_certificate_of_one_that_has_no_key() {
     one.raft.add_learner(NodeId(2)).await.expect("a learner");
     let directory = tempfile::tempdir().expect("a directory");
     let (two, credentials, renewing) = guest(given(&ca, 2, lifetime), directory.path());
-    let (first, stop) = (credentials.validity(), CancellationToken::new());
+    let first = credentials.validity();
+    let stop = CancellationToken::new();
     introduce((&one.transport, 1), (&two, 2));
     connected(&one.transport, 2, |_| true).await;
     let load = Load::between((&one.transport, 1), (&two, 2));
@@ -56,7 +57,8 @@ async fn a_stop_waits_for_a_renewal_that_has_begun() {
     let directory = tempfile::tempdir().expect("a directory");
     let (two, credentials, renewing) =
         guest(given(&ca, 2, Duration::from_secs(120)), directory.path());
-    let (first, stop) = (credentials.validity(), CancellationToken::new());
+    let first = credentials.validity();
+    let stop = CancellationToken::new();
     assert!(credentials.is_due(UnixMillis::now()));
     introduce((&one.transport, 1), (&two, 2));
     connected(&two, 1, |_| true).await;
@@ -83,7 +85,8 @@ async fn a_certificate_that_was_signed_while_a_clock_was_ahead_is_renewed_once_i
     let one = Member::start(&ca).await;
     one.signs(&ca, HOUR);
     one.raft.add_learner(NodeId(2)).await.expect("a learner");
-    let (directory, now) = (tempfile::tempdir().expect("a directory"), UnixMillis::now());
+    let directory = tempfile::tempdir().expect("a directory");
+    let now = UnixMillis::now();
     let ahead = given_at(&ca, 2, HOUR, now.plus(3 * HOUR));
     let (two, credentials, renewing) = guest(ahead, directory.path());
     assert!(credentials.validity().0 > now);
@@ -108,7 +111,8 @@ async fn a_node_that_is_no_member_gets_no_new_certificate_and_is_cut_off_when_it
     let directory = tempfile::tempdir().expect("a directory");
     let (two, credentials, renewing) =
         guest(given(&ca, 2, Duration::from_secs(5)), directory.path());
-    let (first, stop) = (credentials.validity(), CancellationToken::new());
+    let first = credentials.validity();
+    let stop = CancellationToken::new();
     two.peer(NodeId(1), one.transport.address());
     connected(&one.transport, 2, |_| true).await;
     let task = tokio::spawn(renewing.run(stop.clone()));
@@ -132,7 +136,8 @@ async fn a_ca_is_rotated_under_load_on_nodes_with_and_without_its_key() {
     one.raft.add_learner(NodeId(2)).await.expect("a learner");
     let directory = tempfile::tempdir().expect("a directory");
     let (two, credentials, renewing) = guest(given(&ca, 2, HOUR), directory.path());
-    let (stop, old) = (CancellationToken::new(), ca.authority.pin());
+    let stop = CancellationToken::new();
+    let old = ca.authority.pin();
     let renewal = CertificateRenewal { directory: ca.path(), lifetime: HOUR, check_every: OFTEN };
     let tasks = [
         tokio::spawn(renew(renewal, one.credentials.clone(), stop.clone())),

@@ -121,7 +121,9 @@ async fn an_old_certificate_of_a_connected_node_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_renews_a_certificate_that_has_expired() {
-    let (ca, directory, stop) = (ca(), tempfile::tempdir().unwrap(), CancellationToken::new());
+    let ca = ca();
+    let directory = tempfile::tempdir().unwrap();
+    let stop = CancellationToken::new();
     let member = member(&ca).await;
     let (two, credentials, mut renewer) =
         guest(given_at(&ca, 2, HOUR, days_ago(2)), directory.path());

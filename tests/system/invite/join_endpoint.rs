@@ -20,9 +20,11 @@ use super::Member;
 async fn open(ca: &Ca) -> (Member, JoinToken) {
     let member = Member::start(ca).await;
     let signer = member.signs(ca, HOUR);
-    let (raft, transport) = (member.raft.clone(), member.transport.clone());
+    let raft = member.raft.clone();
+    let transport = member.transport.clone();
     member.transport.serve_join_requests(Admission::new(raft, transport, signer));
-    let (secret, salt) = (JoinSecret::create(), [7; 16]);
+    let secret = JoinSecret::create();
+    let salt = [7; 16];
     let new = NewToken {
         id: TokenId(5),
         name: None,

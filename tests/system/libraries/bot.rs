@@ -52,7 +52,8 @@ impl Script {
 
     /// Starts one of several processes that share the bot's guilds.
     pub(super) fn start_share(self, url: &str, index: u32, processes: u32) -> Bot {
-        let (shards, count) = (format!("[{index}]"), processes.to_string());
+        let shards = format!("[{index}]");
+        let count = processes.to_string();
         self.run(url, &[("SHARDS", &shards), ("SHARD_COUNT", &count)])
     }
 

@@ -25,9 +25,11 @@ async fn a_bot_that_crashes_on_a_message_does_so_three_times_and_gets_nearly_all
     let guild = stage.nodes.guilds()[0];
     let happened = (0..MESSAGES).map(|_| stage.happens(guild, EventKind::MessageCreate));
     let messages: Vec<_> = happened.collect();
-    let (deadly, last) = (&messages[MESSAGES / 2], &messages[MESSAGES - 1]);
+    let deadly = &messages[MESSAGES / 2];
+    let last = &messages[MESSAGES - 1];
 
-    let (mut crashes, mut got) = (0, BTreeSet::new());
+    let mut crashes = 0;
+    let mut got = BTreeSet::new();
     let survivor = loop {
         let mut bot = script.start_mortal(&stage.url(0), deadly);
         let survives = bot.survives_until(last).await;

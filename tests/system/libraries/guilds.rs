@@ -49,7 +49,8 @@ impl Guilds {
                 let names = guild[key].as_object().into_iter().flatten();
                 names.map(|(id, name)| (id.clone(), text(name))).collect()
             };
-            let (channels, roles) = (names("channels"), names("roles"));
+            let channels = names("channels");
+            let roles = names("roles");
             let members = guild["members"].as_u64().unwrap_or_default();
             (text(&guild["id"]), Guild { name: text(&guild["name"]), members, channels, roles })
         };
@@ -68,7 +69,8 @@ impl Guilds {
                 let list = guild[key].as_array().into_iter().flatten();
                 list.map(|one| (text(&one["id"]), text(&one["name"]))).collect()
             };
-            let (channels, roles) = (names("channels"), names("roles"));
+            let channels = names("channels");
+            let roles = names("roles");
             let members = guild["member_count"].as_u64().unwrap_or_default();
             (text(&guild["id"]), Guild { name: text(&guild["name"]), members, channels, roles })
         };

@@ -41,7 +41,8 @@ fn payments(machines: &Machines) -> Vec<String> {
 
 /// Waits until users have written for so long.
 async fn users_write(machines: &Machines, seconds: u64) {
-    let (before, span) = (machines.written_after(0).len(), Duration::from_secs(seconds));
+    let before = machines.written_after(0).len();
+    let span = Duration::from_secs(seconds);
     let count = span.div_duration_f32(WRITE_EVERY) as usize;
     let has_enough = async || machines.written_after(before).len() >= count;
     harness::until_within(span + harness::DEADLINE, "more messages", has_enough).await;
@@ -50,9 +51,11 @@ async fn users_write(machines: &Machines, seconds: u64) {
 /// Waits until the bot has caught up, and checks that it has paid nothing twice. Returns the times of unpaid messages.
 async fn missed(machines: &Machines) -> Vec<UnixMillis> {
     // Each shard's messages come in order, and these are of all guilds.
-    let (count, guilds) = (machines.written_after(0).len(), machines.nodes.guilds().len());
+    let count = machines.written_after(0).len();
+    let guilds = machines.nodes.guilds().len();
     let has_caught_up = async || {
-        let (paid, later) = (payments(machines), machines.written_after(count));
+        let paid = payments(machines);
+        let later = machines.written_after(count);
         later.split(|id| !paid.contains(id)).any(|run| run.len() >= guilds)
     };
     until("a payment in each guild", has_caught_up).await;
@@ -69,7 +72,8 @@ async fn assert_misses_only_around(machines: &Machines, loss: UnixMillis) {
     let missed = missed(machines).await;
     let span: Range<_> =
         missed.iter().fold(loss..loss, |span, at| span.start.min(*at)..span.end.max(*at));
-    let (before, after) = (loss.since(span.start), span.end.since(loss));
+    let before = loss.since(span.start);
+    let after = span.end.since(loss);
     eprintln!("{} missed, from {before:?} before the loss to {after:?} after it", missed.len());
     assert!(before + after <= MISSED_MAX);
 }

@@ -125,15 +125,18 @@ fn count(records: &[RestRecord], status: u16, seconds: Range<u64>) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn a_bot_below_its_raised_limit_is_not_limited() {
-    let (nodes, limit) = (Nodes::start(3, &[]).await, setting("TRIAL_LIMIT", 120));
+    let nodes = Nodes::start(3, &[]).await;
+    let limit = setting("TRIAL_LIMIT", 120);
     let load = Load::start(&nodes, limit * 5 / 6, None).await;
     load.give_way().await;
 
     let records = load.run(&nodes, discord(limit), 21).await;
 
     let rest = nodes.view(0).await.and_then(|view| view.rest).expect("it answers");
-    let (row, per_second) = (&rest.routes[0], count(&records, 204, 0..20) / 20);
-    let (mean, refused) = (row.wait_us_sum / row.permits, count(&records, 429, 0..20));
+    let row = &rest.routes[0];
+    let per_second = count(&records, 204, 0..20) / 20;
+    let mean = row.wait_us_sum / row.permits;
+    let refused = count(&records, 429, 0..20);
     say(&format!("{per_second} a second, {refused} 429s, a mean wait of {mean} µs"));
     assert_eq!((rest.limit, row.refused), (None, 0));
     assert!(per_second >= limit * 3 / 4, "the machine is too slow");
@@ -142,7 +145,8 @@ async fn a_bot_below_its_raised_limit_is_not_limited() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn three_times_the_limit_uses_most_of_it_with_few_429s() {
-    let (limit, seconds) = (setting("TRIAL_LIMIT", 50), setting("TRIAL_SECONDS", 20));
+    let limit = setting("TRIAL_LIMIT", 50);
+    let seconds = setting("TRIAL_SECONDS", 20);
     for value in [limit.to_string(), "auto".to_owned()] {
         let nodes = Nodes::start(3, &["--rest-limit", &value]).await;
         let load = Load::start(&nodes, 3 * limit, None).await;
@@ -152,8 +156,8 @@ async fn three_times_the_limit_uses_most_of_it_with_few_429s() {
 
         let from = if value == "auto" { 3 } else { 0 };
         let [used, refused] = [204, 429].map(|status| count(&records, status, from..seconds));
-        let (percent, first) =
-            (100 * used / limit / (seconds - from), count(&records, 429, 0..from));
+        let percent = 100 * used / limit / (seconds - from);
+        let first = count(&records, 429, 0..from);
         say(&format!(
             "{value}: {percent} % used, {refused} 429s of {used}, {first} while it learned"
         ));
@@ -175,7 +179,8 @@ async fn one_flooded_channel_draws_no_429_and_delays_no_other() {
 
     let records = nodes.discord.rest_records();
     let flooded = records.iter().filter(|record| channel(record) == Some(FLOODED)).count();
-    let (refused, gap) = (count(&records, 429, 0..99), longest_gap(&records, 0..PROCESSES));
+    let refused = count(&records, 429, 0..99);
+    let gap = longest_gap(&records, 0..PROCESSES);
     say(&format!(
         "{flooded} to the channel, {refused} 429s; the others' 500 ms became at most {gap}"
     ));
@@ -202,10 +207,12 @@ fn longest_gap(records: &[RestRecord], processes: impl Iterator<Item = u64>) -> 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn requests_go_on_when_the_leader_or_the_quorum_is_lost() {
-    let (mut nodes, kills) = (Nodes::start(3, &[]).await, setting("TRIAL_KILLS", 2));
+    let mut nodes = Nodes::start(3, &[]).await;
+    let kills = setting("TRIAL_KILLS", 2);
     let load = Load::start(&nodes, 25, None).await;
     load.go();
-    let (mut gaps, mut refusals) = (Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut refusals = Vec::new();
 
     for round in 0..=kills {
         let view = nodes.view(0).await.expect("it answers");
@@ -236,7 +243,8 @@ async fn requests_go_on_when_the_leader_or_the_quorum_is_lost() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn a_bot_that_causes_403s_is_not_banned() {
-    let (nodes, mut limits) = (Nodes::start(3, &[]).await, discord(1_200));
+    let nodes = Nodes::start(3, &[]).await;
+    let mut limits = discord(1_200);
     limits.is_all_forbidden = true;
     let load = Load::start(&nodes, 300, None).await;
 
@@ -254,7 +262,8 @@ async fn a_bot_that_causes_403s_is_not_banned() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn a_rolling_restart_loses_no_answer_and_repeats_no_request() {
-    let (mut nodes, mut limits) = (Nodes::start(3, &[]).await, discord(50));
+    let mut nodes = Nodes::start(3, &[]).await;
+    let mut limits = discord(50);
     limits.latency_ms = 600;
     let load = Load::start(&nodes, 25, None).await;
     nodes.discord.set_rest_limits(Some(limits));
@@ -278,7 +287,8 @@ async fn a_rolling_restart_loses_no_answer_and_repeats_no_request() {
 
 /// Runs a job of `limits.py` straight at Discord, and then through a node.
 async fn fares_as_alone(nodes: &Nodes, mut limits: RestLimits, job: &str, ids: Value) {
-    let (script, mut seconds) = (Script("limits.py"), Vec::new());
+    let script = Script("limits.py");
+    let mut seconds = Vec::new();
     assert!(script.can_run());
     limits.latency_ms = 250;
     for address in [nodes.discord.addr(), nodes.gateway(0)] {
@@ -300,7 +310,8 @@ async fn fares_as_alone(nodes: &Nodes, mut limits: RestLimits, job: &str, ids: V
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn discord_py_syncs_the_commands_of_200_guilds_as_fast_as_alone() {
-    let (nodes, mut limits) = (Nodes::start(1, &[]).await, discord(50));
+    let nodes = Nodes::start(1, &[]).await;
+    let mut limits = discord(50);
     (limits.bucket_size, limits.bucket_ms) = (2, 60_000);
 
     fares_as_alone(&nodes, limits, "sync_commands", (1..=200).collect()).await;
@@ -309,7 +320,8 @@ async fn discord_py_syncs_the_commands_of_200_guilds_as_fast_as_alone() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a trial in real time"]
 async fn hikari_uses_a_refilling_bucket_as_fast_as_alone() {
-    let (nodes, mut limits) = (Nodes::start(1, &[]).await, discord(50));
+    let nodes = Nodes::start(1, &[]).await;
+    let mut limits = discord(50);
     (limits.bucket_size, limits.bucket_ms, limits.is_refilling) = (30, 30_000, true);
     let guilds = nodes.guilds().into_iter().filter_map(|id| nodes.discord.guild(id));
     let users = guilds.map(|guild| guild["owner_id"].clone()).cycle().take(45).collect();

@@ -94,7 +94,8 @@ async fn a_session_that_discord_has_ended_costs_no_waiting_messages_in_a_later_r
     }
     let discord = Options { guilds: 50, tiny_guilds: true, ..small_bot(1, 0.0) };
     let mut nodes = Nodes::start_with(discord, 1, &["--repeats=on"]).await;
-    let (url, guild) = (format!("http://{}", nodes.gateway(0)), nodes.guilds()[0]);
+    let url = format!("http://{}", nodes.gateway(0));
+    let guild = nodes.guilds()[0];
     let write = |nodes: &Nodes, count| -> BTreeSet<_> {
         (0..count).map(|_| happen(&nodes.discord, guild, EventKind::MessageCreate)).collect()
     };

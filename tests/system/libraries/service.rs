@@ -19,7 +19,8 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn start(nodes: Vec<SocketAddr>) -> Self {
-        let (address, (nodes, listed)) = (free_address(), watch::channel(nodes));
+        let address = free_address();
+        let (nodes, listed) = watch::channel(nodes);
         let listener = TcpListener::bind(address).await.expect("the port is free");
         let task = tokio::spawn(async move {
             while let Ok((bot, _)) = listener.accept().await {

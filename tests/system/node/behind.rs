@@ -59,10 +59,12 @@ fn bot(
     others: &Arc<AtomicU64>,
 ) -> (ClosureBot, mpsc::UnboundedReceiver<(ShardId, LostRange)>) {
     let (told, losses) = mpsc::unbounded_channel();
-    let (open, others) = (gate.subscribe(), Arc::clone(others));
+    let open = gate.subscribe();
+    let others = Arc::clone(others);
     let bot = ClosureBot::default()
         .on_event(move |context, _| {
-            let (mut open, others) = (open.clone(), Arc::clone(&others));
+            let mut open = open.clone();
+            let others = Arc::clone(&others);
             async move {
                 if context.shard() == SLOW {
                     // The sender lives longer than the node, so this can't fail.
@@ -90,7 +92,8 @@ fn slow(node: &Node) -> ShardNow {
 async fn a_bot_that_is_away_again_and_again_has_its_events_soon_after_each_return() {
     let discord = discord().await;
     let directory = TempDir::new().expect("a directory");
-    let (gate, others) = (watch::Sender::new(true), Arc::new(AtomicU64::new(0)));
+    let gate = watch::Sender::new(true);
+    let others = Arc::new(AtomicU64::new(0));
     let (bot, mut losses) = bot(&gate, &others);
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
     until("four shards ready", async || ready(&node) == 4).await;

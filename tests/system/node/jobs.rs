@@ -88,7 +88,8 @@ async fn an_orderly_stop_returns_a_job_that_takes_too_long_without_counting_it()
     let hangs = Arc::new(AtomicBool::new(true));
     let begun = Begun::default();
     let start = async || {
-        let (hangs, begun) = (hangs.clone(), begun.clone());
+        let hangs = hangs.clone();
+        let begun = begun.clone();
         let handle = move |job: RunningJob, number: u32| {
             begins(&begun, number);
             let hangs = hangs.load(Ordering::Relaxed);
@@ -124,12 +125,15 @@ async fn an_event_that_is_delivered_again_adds_no_second_job_although_the_first_
     let (outcomes, mut added) = mpsc::unbounded_channel();
     let begun = Begun::default();
     let bot = |hangs: bool| {
-        let (chosen, outcomes, begun) = (chosen.clone(), outcomes.clone(), begun.clone());
+        let chosen = chosen.clone();
+        let outcomes = outcomes.clone();
+        let begun = begun.clone();
         let apolo = Apolo::new(config(&discord, directory.path())).on_event(move |context, _| {
             // One event after READY and the guilds.
             let sequence = context.sequence().0;
             let is_chosen = sequence >= 20 && *chosen.get_or_init(|| sequence) == sequence;
-            let (queue, outcomes) = (context.jobs("mail"), outcomes.clone());
+            let queue = context.jobs("mail");
+            let outcomes = outcomes.clone();
             async move {
                 if is_chosen {
                     let job = queue.add("a", &1_u32).once_per_event().await.expect("it is added");

@@ -172,7 +172,8 @@ async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_does_not_halt_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_in_rust_sends_requests_through_its_node_within_the_limits() {
-    let (discord, directory) = (discord(1).await, TempDir::new().expect("a directory"));
+    let discord = discord(1).await;
+    let directory = TempDir::new().expect("a directory");
     let mut apolo = apolo::Apolo::new(config(&discord, directory.path()));
     let proxy = apolo.rest_proxy().expect("a port");
     let node = apolo.start().await.expect("it starts");
@@ -185,7 +186,8 @@ async fn a_bot_in_rust_sends_requests_through_its_node_within_the_limits() {
         request.header("authorization", "Bot any").send().await.expect("the node answers")
     };
 
-    let (first, second) = (typing().await, typing().await);
+    let first = typing().await;
+    let second = typing().await;
 
     assert_eq!(first.status(), 204);
     assert_eq!(second.headers()["x-apolo-refused"], "bucket");

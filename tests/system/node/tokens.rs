@@ -81,13 +81,16 @@ async fn api<T: DeserializeOwned>(dir: &Path, path: &str, body: Option<&impl Ser
         None => client.get(url),
     };
     let answer = request.send().await.expect("an answer");
-    let (status, text) = (answer.status(), answer.text().await.expect("a body"));
+    let status = answer.status();
+    let text = answer.text().await.expect("a body");
     assert!(status.is_success(), "{status} {text}");
     serde_json::from_str(&text).expect("what was asked for")
 }
 
 async fn token(dir: &Path, lifetime_ms: u64, name: Option<&str>) -> JoinToken {
-    let (id, secret, salt) = (TokenId(rand::random()), JoinSecret::create(), rand::random());
+    let id = TokenId(rand::random());
+    let secret = JoinSecret::create();
+    let salt = rand::random();
     let hash = secret.salted(&salt);
     let request = TokenRequest { id, salt, hash, lifetime_ms, name: name.map(str::to_owned) };
     let created: TokenCreated = api(dir, "tokens", Some(&request)).await;

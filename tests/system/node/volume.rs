@@ -21,7 +21,8 @@ fn apolo(command: &str, volume: &Path) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_runs_on_a_volume_of_mode_0777_and_commands_find_it_there() {
-    let (discord, volume) = (discord(1).await, TempDir::new().expect("a directory"));
+    let discord = discord(1).await;
+    let volume = TempDir::new().expect("a directory");
     fs::set_permissions(volume.path(), Permissions::from_mode(0o777)).expect("a mode");
 
     let mut node = apolo("run", volume.path());

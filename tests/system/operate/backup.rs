@@ -90,7 +90,8 @@ async fn write(kv: Kv, who: usize, stop: Arc<AtomicBool>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_a_cluster_that_is_written_to_is_one_moment() {
     let cluster = Cluster::of(3, SHARDS).await;
-    let (directory, stop) = (TempDir::new().unwrap(), Arc::new(AtomicBool::new(false)));
+    let directory = TempDir::new().unwrap();
+    let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> =
         (0..3).map(|nth| tokio::spawn(write(kv(&cluster, nth), nth, stop.clone()))).collect();
     let keys = kv(&cluster, 0).namespace("test");
@@ -105,10 +106,8 @@ async fn a_backup_of_a_cluster_that_is_written_to_is_one_moment() {
         let (revision, items) = items(&file);
         assert!(said.starts_with("backed up ") && said.contains(" counters"), "{said}");
         for who in 0..3 {
-            let (first, second) = (
-                counter(&items, &format!("first/{who}")),
-                counter(&items, &format!("second/{who}")),
-            );
+            let first = counter(&items, &format!("first/{who}"));
+            let second = counter(&items, &format!("second/{who}"));
             assert!(first == second || first == second + 1, "{who}: {first} and {second}");
         }
         assert_eq!(counter(&items, "marker"), written, "what was answered before is in it");
@@ -209,7 +208,8 @@ async fn a_file_that_is_no_whole_backup_changes_nothing() {
     assert!(again.contains("--force"), "{again}");
     done(&cluster, 0, &["backup", "--force"], &file).await;
     kv.namespace("test").put("later", "1").await.unwrap();
-    let (before, bytes) = (shown(&cluster, 0).await, fs::read(&file).unwrap());
+    let before = shown(&cluster, 0).await;
+    let bytes = fs::read(&file).unwrap();
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
     let mut newer = bytes.clone();
@@ -270,7 +270,8 @@ async fn a_new_cluster_gets_the_reminders_and_schedules_of_the_lost_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_the_jobs_and_no_flag_leaves_them_out() {
-    let (cluster, directory) = (Cluster::of(1, SHARDS).await, TempDir::new().unwrap());
+    let cluster = Cluster::of(1, SHARDS).await;
+    let directory = TempDir::new().unwrap();
     let added = cluster.apolo(0, &["jobs", "add", "mail", "welcome"]).await;
     assert!(added.status.success(), "{}", said(&added));
 

@@ -14,7 +14,8 @@ fn owner(view: &StatusView) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handoff_that_is_withdrawn_while_a_handler_runs_repeats_no_event() {
-    let (is_open, handled) = (watch::Sender::new(true), watch::Sender::new(Vec::new()));
+    let is_open = watch::Sender::new(true);
+    let handled = watch::Sender::new(Vec::new());
     let blocked = Arc::new(Mutex::new(None));
     let parts = (is_open.clone(), handled.clone(), Arc::clone(&blocked));
     let bot = ClosureBot::default().on_event(move |context, _| {

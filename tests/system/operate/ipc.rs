@@ -104,7 +104,8 @@ async fn every_broadcast_runs_once_for_each_shard_while_nodes_are_drained() {
     let ipc = cluster.places.iter().map(|place| place.ipc.clone().expect("it has started"));
     let telling = tokio::spawn(tell(ipc.collect(), Arc::clone(&runs)));
 
-    let (mut operations, deadline) = (0, Instant::now() + TOLD_WITHIN);
+    let mut operations = 0;
+    let deadline = Instant::now() + TOLD_WITHIN;
     for nth in (1..5).cycle() {
         let name = format!("node-{nth}");
         for word in ["drain", "undrain"] {

@@ -98,7 +98,8 @@ async fn a_value_goes_on_all_nodes_when_its_time_is_over_and_all_see_it_go() {
     let cluster = Cluster::of(3, SHARDS).await;
     let nodes: Vec<_> = kvs(&cluster).iter().map(|kv| kv.namespace("test")).collect();
     let mut watches: Vec<_> = nodes.iter().map(|node| node.watch_from("", 1)).collect();
-    let (ttl, began) = (Duration::from_secs(1), Instant::now());
+    let ttl = Duration::from_secs(1);
+    let began = Instant::now();
 
     let options = PutOptions { ttl: Some(ttl), ..PutOptions::default() };
     nodes[1].put_with("key", "value", options).await.unwrap();

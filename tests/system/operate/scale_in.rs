@@ -49,7 +49,8 @@ impl Kubernetes {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let replicas = Arc::new(AtomicU32::new(3));
-        let (acceptor, wanted) = (TlsAcceptor::from(Arc::new(config)), Arc::clone(&replicas));
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let wanted = Arc::clone(&replicas);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let answer = Answer { token, replicas: wanted.load(Ordering::Relaxed) };

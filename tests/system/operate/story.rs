@@ -104,7 +104,8 @@ async fn a_shard_that_is_respawned_from_afar_resumes_and_spends_no_identify() {
     let view = cluster.whole(3).await;
     let before = cluster.discord.truth();
     let row = view.shards.first().expect("there are shards");
-    let (shard, owner) = (row.shard, row.node.as_deref().expect("it runs"));
+    let shard = row.shard;
+    let owner = row.node.as_deref().expect("it runs");
     let asked = (cluster.index_of(owner) + 1) % 3;
 
     let output = cluster.apolo(asked, &["respawn", &shard.to_string()]).await;

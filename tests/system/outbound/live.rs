@@ -42,7 +42,8 @@ async fn a_trial_spends_what_it_says_breaks_no_rule_and_prints_no_secret() {
     let output =
         Report::plain(&discord, &[LIVE, &[&proxy]].concat(), &[trusting(&certificate)]).await;
 
-    let (text, truth) = (said(&output), discord.truth());
+    let text = said(&output);
+    let truth = discord.truth();
     assert!(
         output.status.success() && text.contains("spends 3 to 8 of the 1000 identifies"),
         "{text}"

@@ -86,7 +86,8 @@ async fn the_log_the_shards_and_the_doctor_say_why_there_is_no_connection() {
 async fn the_doctor_names_the_proxy_and_its_refusals_but_not_its_password() {
     let (discord, certificate) = with_tls(Some("localhost"), quiet_discord()).await;
     let proxy = proxy_to(discord.addr()).await;
-    let (wrong, dead) = (proxy.replace("bot", "other"), format!("http://{}", free_address()));
+    let wrong = proxy.replace("bot", "other");
+    let dead = format!("http://{}", free_address());
 
     for (proxy, except, [check, verdict, detail]) in [
         (&proxy, "", ["gateway", "ok", "through the proxy 127.0.0.1"]),

@@ -22,7 +22,8 @@ fn taken() -> (TcpListener, SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_node_on_a_machine_starts_without_the_gateway() {
-    let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
+    let discord = discord(1, 0.0).await;
+    let directory = TempDir::new().expect("a directory");
     let (_first, default) = taken();
     let mut config = configure(Config::default(), &discord, &directory);
     config.gateway_addr = Some(default);
@@ -35,7 +36,8 @@ async fn a_second_node_on_a_machine_starts_without_the_gateway() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_that_was_asked_for_and_is_taken_is_an_error() {
-    let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
+    let discord = discord(1, 0.0).await;
+    let directory = TempDir::new().expect("a directory");
     let (_first, asked) = taken();
     let flags = BTreeMap::from([("gateway-addr", asked.to_string())]);
     let loaded = config::load(&Sources { flags, ..Sources::default() }).expect("it is valid");
@@ -49,7 +51,8 @@ async fn an_address_that_was_asked_for_and_is_taken_is_an_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_none_there_is_no_gateway() {
-    let (discord, directory) = (discord(1, 0.0).await, TempDir::new().expect("a directory"));
+    let discord = discord(1, 0.0).await;
+    let directory = TempDir::new().expect("a directory");
     let flags = BTreeMap::from([("gateway-addr", "none".to_owned())]);
     let loaded = config::load(&Sources { flags, ..Sources::default() }).expect("it is valid");
     let config = configure(loaded.config, &discord, &directory);

@@ -170,7 +170,9 @@ async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
     bot.say(&json!({ "op": 1, "d": null })).await;
     discord.happen(guild, EventKind::MemberUpdate).expect("the guild allows it");
 
-    let (mut came, mut beats, mut events) = (1, 0, 0);
+    let mut came = 1;
+    let mut beats = 0;
+    let mut events = 0;
     while came < chunks {
         let heard = bot.hear().await.expect("it is connected");
         came += usize::from(is_chunk(&heard));

@@ -32,7 +32,8 @@ impl Scripted {
         let rest = discord(1, 0.0).await;
         let elsewhere = Fault::GatewayBot { answer: GatewayBot::Url(url.clone()) };
         rest.inject(elsewhere).expect("it can strike");
-        let ((frames, script), heard) = (mpsc::unbounded_channel(), Arc::default());
+        let (frames, script) = mpsc::unbounded_channel();
+        let heard = Arc::default();
         let task = tokio::spawn(serve(listener, script, Arc::clone(&heard)));
         Self { rest, url, frames, heard, sessions: 0, _task: AbortOnDropHandle::new(task) }
     }

@@ -35,7 +35,8 @@ async fn has_all_guilds(nodes: &Nodes) {
 
 fn flip_a_bit(path: &Path) {
     let file = File::options().read(true).write(true).open(path).expect("it exists");
-    let (middle, mut byte) = (file.metadata().expect("it is open").len() / 2, [0]);
+    let middle = file.metadata().expect("it is open").len() / 2;
+    let mut byte = [0];
     file.read_exact_at(&mut byte, middle).expect("it has content");
     file.write_all_at(&[byte[0] ^ 1], middle).expect("it can be written");
 }
@@ -65,7 +66,8 @@ async fn a_survey_brings_the_guilds_of_damaged_files_to_a_bot() {
 async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
     has_all_guilds(&nodes).await;
-    let (owner, spent) = (nodes.owner(ShardId(0)).await, nodes.identifies_spent());
+    let owner = nodes.owner(ShardId(0)).await;
+    let spent = nodes.identifies_spent();
     let file = |nth| nodes.guild_file(nth, ShardId(0));
     // Soon after the start, other shards may still change their standby.
     let sent = || nodes.log(owner).matches("has a copy of the shard's guilds shard=0").count();
@@ -104,7 +106,8 @@ async fn a_process_whose_only_shard_has_no_copy_gets_its_events_while_surveys_fa
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_that_started_while_the_copies_were_suspended_is_brought_up_to_date() {
-    let (nodes, odd) = (Nodes::start(1, &[PATIENT]).await, [1, 2]);
+    let nodes = Nodes::start(1, &[PATIENT]).await;
+    let odd = [1, 2];
     let is_noted = async || {
         let status = nodes.view(0).await.expect("it answers");
         status.shards.iter().all(|row| row.guilds_suspended)

@@ -99,8 +99,8 @@ async fn a_process_sees_no_outage_if_the_nodes_replace_their_connections_while_i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_takes_over_again_keeps_its_session_and_its_presence() {
     let nodes = Nodes::start(1, &["--repeats=on"]).await;
-    let (old, shards) =
-        (Process::start(nodes.gateway(0), [0, 1]).await, u64::from(nodes.shards.get()));
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let shards = u64::from(nodes.shards.get());
     let has_updates = async |rounds: u64| {
         until("each shard has the presence", async || {
             nodes.discord.presence_updates() == rounds * shards

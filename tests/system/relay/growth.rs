@@ -160,15 +160,16 @@ async fn reshard_with_mismatches(
     rate: u32,
     one_in: u32,
 ) -> Duration {
-    let (totals, mut distortion) =
-        ([nodes.shards, ShardTotal::new(total).unwrap()], Distortion::default());
+    let totals = [nodes.shards, ShardTotal::new(total).unwrap()];
+    let mut distortion = Distortion::default();
     (distortion.misses_one_in, distortion.doubles_one_in) = (one_in, one_in);
     distortion.swaps_one_in = one_in;
     for total in totals {
         nodes.discord.distort(total, distortion);
         distortion.reorders_keys = true;
     }
-    let (mut sent, began) = (Vec::new(), Instant::now());
+    let mut sent = Vec::new();
+    let began = Instant::now();
     let chat = async {
         let mut ticks = interval(Duration::from_secs(1) / rate);
         for (nth, guild) in nodes.guilds().into_iter().cycle().enumerate() {

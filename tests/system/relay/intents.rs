@@ -91,7 +91,8 @@ async fn a_bot_that_restarts_with_more_intents_misses_no_message_and_gets_its_me
     let nodes = launch(1, 1).await;
     let old = Process::start(nodes.gateway(0), [0, 1]).await;
     old.close().await;
-    let (chat, guild) = (Chat::at(&nodes, 10), nodes.guilds()[0]);
+    let chat = Chat::at(&nodes, 10);
+    let guild = nodes.guilds()[0];
     chat.goes_on(5).await;
 
     let new = identify(&nodes, 0, MEMBERS).await;

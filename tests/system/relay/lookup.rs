@@ -33,17 +33,20 @@ pub(super) struct Website {
 
 impl Website {
     pub(super) fn start(nodes: &Nodes, nth: usize) -> Self {
-        let (address, guilds) = (nodes.gateway(nth), nodes.guilds());
+        let address = nodes.gateway(nth);
+        let guilds = nodes.guilds();
         let answered = Arc::<AtomicUsize>::default();
         let count = Arc::clone(&answered);
         let task = tokio::spawn(async move {
-            let (client, mut ticks) = (reqwest::Client::new(), interval(Duration::from_millis(50)));
+            let client = reqwest::Client::new();
+            let mut ticks = interval(Duration::from_millis(50));
             for guild in guilds.iter().cycle().step_by(11) {
                 ticks.tick().await;
                 for rest in [format!("/{guild}"), format!("?ids={guild}")] {
                     let request = client.get(format!("http://{address}/apolo/v1/guilds{rest}"));
                     let answer = request.bearer_auth(TOKEN).send().await.expect("an answer");
-                    let (status, text) = (answer.status(), answer.text().await.expect("a body"));
+                    let status = answer.status();
+                    let text = answer.text().await.expect("a body");
                     assert!(status == 200 && text.contains(&guild.to_string()), "{status} {text}");
                 }
                 count.fetch_add(1, SeqCst);
@@ -68,7 +71,8 @@ async fn a_bot_in_rust_gets_typed_guilds_members_and_permissions() {
     let bot = Apolo::new(config(&discord, directory.path())).on_guild(|_, _| async {});
     let node = bot.start().await.unwrap();
     until("the shard is connected", async || discord.truth().connected(1) == 1).await;
-    let (lookup, id) = (node.lookup(), discord.guild_ids(ShardId(0), ShardTotal::ONE)[0]);
+    let lookup = node.lookup();
+    let id = discord.guild_ids(ShardId(0), ShardTotal::ONE)[0];
     until("the guild is there", async || lookup.guild_json(id).await.is_ok()).await;
 
     let guild = lookup.guild(id).await.unwrap();
@@ -86,8 +90,8 @@ async fn a_bot_in_rust_gets_typed_guilds_members_and_permissions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_start_a_query_and_the_doctor_have_the_user_agent_that_discord_needs() {
-    let (discord, mut limits) =
-        (Simulator::start(small_bot(1, 0.0)).await.unwrap(), RestLimits::default());
+    let discord = Simulator::start(small_bot(1, 0.0)).await.unwrap();
+    let mut limits = RestLimits::default();
     limits.needs_user_agent = true;
     discord.set_rest_limits(Some(limits));
     let nodes = Nodes::launch_on(discord, ShardTotal::ONE, 1, &[], &[]);

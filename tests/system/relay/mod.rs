@@ -41,7 +41,8 @@ impl Chat {
     }
 
     pub(crate) fn at(nodes: &Nodes, per_second: u32) -> Self {
-        let (discord, guilds) = (Arc::clone(&nodes.discord), nodes.guilds());
+        let discord = Arc::clone(&nodes.discord);
+        let guilds = nodes.guilds();
         let messages = Arc::<Mutex<Vec<String>>>::default();
         let written = Arc::clone(&messages);
         let task = tokio::spawn(async move {
@@ -72,7 +73,8 @@ impl Chat {
     /// Waits until `got` has a whole round of messages, one of each guild. Earlier processes then get no more.
     pub(crate) async fn reaches(&self, got: impl Fn() -> BTreeSet<String>) {
         let has_round = async || {
-            let (got, messages) = (got(), self.messages.lock().expect("no panic"));
+            let got = got();
+            let messages = self.messages.lock().expect("no panic");
             messages.split(|id| !got.contains(id)).any(|run| run.len() >= self.guilds)
         };
         until("a message of each guild", has_round).await;

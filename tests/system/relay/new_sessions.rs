@@ -20,7 +20,8 @@ async fn new_sessions_bring_the_commands_back_and_the_bot_stays_connected() {
         assert!(output.status.success(), "{}", said(&output));
         until("the identifies", async || nodes.identifies_spent() == identifies).await;
         nodes.are_whole().await;
-        let (mut messages, before) = (Vec::new(), process.count("INTERACTION_CREATE"));
+        let mut messages = Vec::new();
+        let before = process.count("INTERACTION_CREATE");
         for guild in guilds(&nodes) {
             happen(&nodes.discord, guild, EventKind::InteractionCreate);
             messages.push(happen(&nodes.discord, guild, EventKind::MessageCreate));

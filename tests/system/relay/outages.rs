@@ -63,7 +63,8 @@ async fn an_unknown_library_identifies_again_after_a_new_session_and_its_events_
 async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_starting_process() {
     let nodes = Nodes::start(1, &[]).await;
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;
-    let (known, all) = (nodes.guilds()[0], nodes.guilds().len() + 1);
+    let known = nodes.guilds()[0];
+    let all = nodes.guilds().len() + 1;
     let unseen = GuildId(known.0 + (u64::from(nodes.shards.get()) << 42));
     let shard = shard_for_guild(known, nodes.shards);
     nodes.discord.inject(Injection::from(Fault::Expire).on([shard.0])).expect("it has a session");

@@ -37,7 +37,8 @@ async fn events_and_calls_go_on_through_a_resharding_and_a_node_restarts_with_it
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
     let calls = &voice::guilds(&nodes)[..3];
     voice::join(&process, calls).await;
-    let (chat, before) = (Chat::start(&nodes), nodes.discord.truth().identifies_accepted);
+    let chat = Chat::start(&nodes);
+    let before = nodes.discord.truth().identifies_accepted;
     let website = Website::start(&nodes, 2);
 
     nodes.shards = nodes.change_total(1, 8).await;
@@ -77,7 +78,8 @@ async fn refused_altered_or_late_new_shards_never_take_over_and_the_command_name
     let discord = simulator::Options { disallowed_intents: 1 << 8, ..quiet_discord() };
     let nodes = Nodes::start_with(discord, 1, &[PATIENT]).await;
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
-    let (chat, total) = (Chat::start(&nodes), ShardTotal::new(2).unwrap());
+    let chat = Chat::start(&nodes);
+    let total = ShardTotal::new(2).unwrap();
 
     let refused = nodes.reshard(0, "--intents=ALL --yes").await;
     assert!(said(&refused).contains("4014") && refused.status.code() == Some(1), "{refused:?}");
@@ -108,7 +110,8 @@ async fn refused_altered_or_late_new_shards_never_take_over_and_the_command_name
 async fn no_event_is_lost_if_nodes_are_killed_before_and_after_the_switch() {
     let mut nodes = Nodes::start(3, &[]).await;
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
-    let (chat, changed) = (Chat::start(&nodes), nodes.change_total(0, 4));
+    let chat = Chat::start(&nodes);
+    let changed = nodes.change_total(0, 4);
 
     side_set_is(&nodes, "the comparison", |side| side.stage != ReshardStage::Connecting).await;
     nodes.kill(1);

@@ -123,7 +123,8 @@ async fn a_deleted_webhook_stays_a_404_without_reaching_discord_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
-    let (nodes, mut limits) = (Nodes::start(1, &[]).await, RestLimits::default());
+    let nodes = Nodes::start(1, &[]).await;
+    let mut limits = RestLimits::default();
     limits.hidden = vec![
         HiddenLimit::new("GET /invites/*", 0, 3_600_000).shown_as(LimitSign::Cloudflare),
         HiddenLimit::new("PATCH /channels/:each name", 2, 600_000),
@@ -132,7 +133,8 @@ async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
     ];
     let guild = nodes.discord.guild(nodes.guilds()[0]).unwrap();
     let channel = format!("v10/channels/{}", guild["channels"][0]["id"].as_str().unwrap());
-    let (client, message) = (reqwest::Client::new(), json!({ "content": "hello" }));
+    let client = reqwest::Client::new();
+    let message = json!({ "content": "hello" });
 
     for (port, repeats_sent) in [(nodes.discord.addr(), 2), (nodes.gateway(0), 1)] {
         nodes.discord.set_rest_limits(Some(limits.clone()));
@@ -171,7 +173,8 @@ async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_version_a_refusal_has_the_unit_that_discord_has_used_or_seconds() {
-    let (nodes, mut limits) = (Nodes::start(1, &[]).await, RestLimits::default());
+    let nodes = Nodes::start(1, &[]).await;
+    let mut limits = RestLimits::default();
     limits.hidden = ["POST /webhooks/1/*", "POST /webhooks/2/*"]
         .map(|route| HiddenLimit::new(route, 0, 600_000))
         .into();
@@ -209,7 +212,9 @@ async fn interactions_are_answered_while_a_queue_is_full_and_while_there_is_no_l
     let mut limits = RestLimits::default();
     (limits.bucket_size, limits.bucket_ms) = (1, 1_000);
     nodes.discord.set_rest_limits(Some(limits));
-    let (client, port, guild) = (reqwest::Client::new(), nodes.gateway(0), nodes.guilds()[0]);
+    let client = reqwest::Client::new();
+    let port = nodes.gateway(0);
+    let guild = nodes.guilds()[0];
     let flood = move || async move {
         let mut ticks = interval(Duration::from_millis(200));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -59,8 +59,8 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
     assert!(shown.address.starts_with("localhost@"), "{shown:?}");
     assert_eq!(view.bot_shards[1].status, BotShardStatus::Missing);
     assert_eq!(view.waiting[0].process.node, "node-2");
-    let (json, text) =
-        (nodes.get(2, "api/v1/status").await.expect("it answers"), status(&nodes, 2));
+    let json = nodes.get(2, "api/v1/status").await.expect("it answers");
+    let text = status(&nodes, 2);
     assert!(!json.contains(&process.got().session), "{json}");
     assert!(text.contains("\ndegraded: 6 of 6 shards ready"), "{text}");
     assert!(text.contains("1 of 2 bot shards connected") && text.contains("spare:"), "{text}");

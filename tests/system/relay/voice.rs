@@ -31,7 +31,8 @@ pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
 async fn a_call_begins_while_hundreds_of_requests_for_members_wait() {
     let discord = harness::discord::small_bot(1, 0.0);
     let nodes = Nodes::start_with(discord, 1, &[harness::nodes::PATIENT]).await;
-    let (process, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = guilds(&nodes)[0];
     let ask = json!({ "guild_id": guild.to_string(), "user_ids": "7", "presences": true });
     (0..500).for_each(|_| process.say(&json!({ "op": 8, "d": ask })));
     process.until("the first answers", |got| got.count("GUILD_MEMBERS_CHUNK") >= 90).await;
@@ -89,7 +90,8 @@ async fn a_process_that_joins_a_channel_is_told_where_to_connect_and_the_bot_lea
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_joins_before_it_hears_of_a_killed_ones_join_gets_its_voice_server() {
     let nodes = Nodes::start(1, &[]).await;
-    let (mut old, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    let mut old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = guilds(&nodes)[0];
     old.reads(false);
     set_channel(&old, guild, Some(CHANNEL));
     let has_come = async || nodes.metric(r#"apolo_events_total{type="VOICE_SERVER"#).await > 0.0;
@@ -106,7 +108,8 @@ async fn a_process_that_joins_before_it_hears_of_a_killed_ones_join_gets_its_voi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_is_resumed_keeps_its_voice_channels() {
     let nodes = Nodes::start(1, &[]).await;
-    let (process, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = guilds(&nodes)[0];
     join(&process, &[guild]).await;
 
     let process = process.resume(nodes.gateway(0)).await;
@@ -123,7 +126,8 @@ async fn a_session_that_is_resumed_keeps_its_voice_channels() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_process_takes_over_the_calls_of_one_that_still_runs() {
     let nodes = Nodes::start(1, &[]).await;
-    let (old, guilds) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes));
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guilds = guilds(&nodes);
     join(&old, &guilds).await;
 
     let new = Process::identify(nodes.gateway(0), [0, 1]).await;
@@ -143,7 +147,8 @@ async fn a_new_process_takes_over_the_calls_of_one_that_still_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_takes_over_again_identifies_if_it_had_a_call() {
     let nodes = Nodes::start(1, &[]).await;
-    let (old, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = guilds(&nodes)[0];
     join(&old, &[guild]).await;
 
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;

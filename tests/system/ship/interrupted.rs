@@ -47,8 +47,11 @@ pub(super) async fn interrupt(
     let mut ship = Command::from(rig.command());
     let ship = ship.args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut ship = ship.spawn().expect("it starts");
-    let (id, output) = (ship.id().expect("it runs"), ship.stdout.take().expect("it is piped"));
-    let (mut lines, mut said, mut is_due) = (BufReader::new(output).lines(), String::new(), true);
+    let id = ship.id().expect("it runs");
+    let output = ship.stdout.take().expect("it is piped");
+    let mut lines = BufReader::new(output).lines();
+    let mut said = String::new();
+    let mut is_due = true;
     while let Some(line) = lines.next_line().await.expect("it is text") {
         let _ = writeln!(said, "{line}");
         if !line.starts_with(&moment) || !std::mem::take(&mut is_due) {
@@ -88,13 +91,15 @@ pub(super) async fn shipped() -> Option<Rig> {
 async fn at_each_step(mishap: Mishap) {
     let Some(mut rig) = shipped().await else { return };
     for (change, moment) in MOMENTS {
-        let (before, at) = (rig.versions(), rig.machines.places(0).await[0]);
+        let before = rig.versions();
+        let at = rig.machines.places(0).await[0];
         let new = rig.push(&format!("rm -f broken; {change}"));
 
         let (status, said) = interrupt(&mut rig, AGAIN, moment, mishap).await;
         rig.are_unlocked().await;
 
-        let (after, context) = (rig.versions(), format!("{moment}: {said}"));
+        let after = rig.versions();
+        let context = format!("{moment}: {said}");
         if !moment.starts_with("IDLE") {
             assert!(status.is_none_or(|status| status == 1), "{context}");
             assert_eq!(after, before, "{context}");
@@ -149,7 +154,8 @@ async fn a_bot_that_was_stopped_for_the_build_is_started_although_the_command_is
 async fn a_machine_that_is_lost_in_its_trial_is_drained_and_goes_back_if_it_still_runs() {
     let Some(mut rig) = shipped().await else { return };
     for (trouble, goes_back) in [(Trouble::Cut as fn(_) -> _, true), (Trouble::PowerOff, false)] {
-        let (old, at) = (rig.versions()[0], rig.machines.places(0).await[0]);
+        let old = rig.versions()[0];
+        let at = rig.machines.places(0).await[0];
         let new = rig.push("echo 3 >pause");
 
         let (status, said) =

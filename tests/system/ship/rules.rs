@@ -8,8 +8,10 @@ use super::*;
 #[ignore = "long"]
 async fn a_run_that_cannot_work_says_why_and_leaves_the_folders_as_they_were() {
     let Some(mut rig) = Rig::new(&allowing_all()).await else { return };
-    let (all, at) = (rig.arguments(), rig.machines.places(0).await[0]);
-    let (bot, idle) = (rig.machines.folder(at), rig.machines.folder((at + 1) % 3));
+    let all = rig.arguments();
+    let at = rig.machines.places(0).await[0];
+    let bot = rig.machines.folder(at);
+    let idle = rig.machines.folder((at + 1) % 3);
     let fails = async |rig: &Rig, more: &[&str], cause: &str| {
         let words: Vec<_> = all.iter().map(String::as_str).chain(more.iter().copied()).collect();
         let said = rig.ship(1, &words).await;

@@ -29,7 +29,8 @@ async fn done(simulator: &Simulator, request: &str, body: Value) -> Value {
 
 async fn connected() -> (Simulator, Client, GuildId) {
     let simulator = start(|options| options.guilds = 1).await;
-    let (mut client, mut login) = (Client::connect(&simulator.gateway_url()).await, identify(0, 1));
+    let mut client = Client::connect(&simulator.gateway_url()).await;
+    let mut login = identify(0, 1);
     // Guilds, members, moderation and messages, but not their content.
     login["d"]["intents"] = 0b10_0000_0111.into();
     client.send(login).await;
@@ -79,7 +80,8 @@ async fn say_waits_for_a_deferred_answer_that_comes_as_a_form() {
     register(&simulator).await;
     let bot = async {
         let used = next(&mut client, "INTERACTION_CREATE").await;
-        let (id, token) = (text(&used["id"]), text(&used["token"]));
+        let id = text(&used["id"]);
+        let token = text(&used["token"]);
         let callback = format!("POST /interactions/{id}/{token}/callback");
         done(&simulator, &callback, json!({ "type": 5 })).await;
         assert_eq!(call(&simulator, &callback, json!({ "type": 5 })).await.1["code"], 40_060);
@@ -205,7 +207,9 @@ async fn moderation_has_events_and_no_later_event_undoes_it() {
     let (simulator, mut client, guild) = connected().await;
     simulator.happen(guild, EventKind::MemberAdd).unwrap();
     let user = next(&mut client, "GUILD_MEMBER_ADD").await["user"]["id"].take();
-    let (user, old, before) = (text(&user), guild.0 + 2, simulator.guild(guild).unwrap());
+    let user = text(&user);
+    let old = guild.0 + 2;
+    let before = simulator.guild(guild).unwrap();
     let mut causes = async |request: String, event: &str| {
         done(&simulator, &request, json!({ "name": "new" })).await;
         next(&mut client, event).await

@@ -131,10 +131,8 @@ async fn guilds_are_listed_and_events_are_ordered_over_http() {
         .iter()
         .filter_map(|guild| guild["id"].as_str())
         .collect();
-    let (ours, others) = (
-        get(&simulator, "/simulator/guilds?shard=1&total=2").await,
-        get(&simulator, "/simulator/guilds?shard=0").await,
-    );
+    let ours = get(&simulator, "/simulator/guilds?shard=1&total=2").await;
+    let others = get(&simulator, "/simulator/guilds?shard=0").await;
     let listed: BTreeSet<&str> =
         ours.as_array().unwrap().iter().filter_map(Value::as_str).collect();
     assert_eq!((listed, others), (named, json!([])));
@@ -186,7 +184,8 @@ async fn tiny_guilds_have_about_three_kilobytes_and_can_look_like_spacebars() {
     let mut client = Client::connect(&simulator.gateway_url()).await;
 
     client.send(identify(0, 1)).await;
-    let (ready, guild) = (client.json().await, client.json().await);
+    let ready = client.json().await;
+    let guild = client.json().await;
     let session = ready["d"]["session_id"].as_str().unwrap();
     let mut resumed = Client::resume(&simulator.gateway_url(), session, 0).await;
 

@@ -20,7 +20,8 @@ sys.stdin.read()";
     bot.pid("worker", 4).await;
 
     // The second new measurement has begun after the forks.
-    let (mut uptimes, mut bytes) = (Vec::new(), 0);
+    let mut uptimes = Vec::new();
+    let mut bytes = 0;
     until("two new measurements", async || {
         let answer = reqwest::get(format!("http://{http}/api/v1/status")).await.unwrap();
         let answer: serde_json::Value =
@@ -43,8 +44,8 @@ async fn status_0_before_the_login_is_a_crash_once_the_same_command_has_been_rea
         return;
     }
     let bot = BotFolder::new().await;
-    let (run, path) =
-        ("$APOLO run --restart on-failure -- sh bot.sh", |name: &str| bot.folder.path().join(name));
+    let run = "$APOLO run --restart on-failure -- sh bot.sh";
+    let path = |name: &str| bot.folder.path().join(name);
     bot.write("bot.sh", "[ -e away ] || exec node $BOT");
     bot.write("away", "");
     assert_eq!(bot.start(run).status().await, Some(0), "it has never been ready");

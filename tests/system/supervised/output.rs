@@ -29,7 +29,8 @@ async fn the_short_log_says_who_has_asked_for_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_has_no_reader_any_more_shows_in_the_status() {
-    let (bot, (_, log)) = (BotFolder::new().await, std::io::pipe().unwrap());
+    let bot = BotFolder::new().await;
+    let (_, log) = std::io::pipe().unwrap();
     let mut command = bot.command("$APOLO run --log-level info -- sh bot.sh");
 
     let _line = ShellLine::start(command.envs(free_ports()).stderr(log));
@@ -41,8 +42,9 @@ async fn a_log_that_has_no_reader_any_more_shows_in_the_status() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_line_of_the_bot_that_cannot_be_written_is_counted() {
-    let (bot, (_, unread), ports) =
-        (BotFolder::new().await, std::io::pipe().unwrap(), free_ports());
+    let bot = BotFolder::new().await;
+    let (_, unread) = std::io::pipe().unwrap();
+    let ports = free_ports();
     bot.write("bot.sh", "seq 3; exec cat");
     let http = ports[0].1.parse().unwrap();
 
@@ -57,7 +59,8 @@ async fn each_line_of_the_bot_that_cannot_be_written_is_counted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_blocked_log_starts_serves_and_stops() {
-    let (bot, (_unread, mut log)) = (BotFolder::new().await, UnixStream::pair().unwrap());
+    let bot = BotFolder::new().await;
+    let (_unread, mut log) = UnixStream::pair().unwrap();
     log.set_nonblocking(true).unwrap();
     while log.write(&[0; 1024]).is_ok() {}
     log.set_nonblocking(false).unwrap();
@@ -127,8 +130,8 @@ async fn each_stream_is_of_the_kind_that_the_bot_would_have_alone() {
             "bot.sh",
             "test -$1 /dev/stdout && test -$2 /dev/stderr; echo status $? >>output",
         );
-        let ((_reader, pipe), (_peer, socket)) =
-            (std::io::pipe().unwrap(), UnixStream::pair().unwrap());
+        let (_reader, pipe) = std::io::pipe().unwrap();
+        let (_peer, socket) = UnixStream::pair().unwrap();
         let [output, errors] = kinds.map(|kind| match kind {
             "f" => OwnedFd::from(tempfile::tempfile().unwrap()),
             "p" => pipe.try_clone().unwrap().into(),

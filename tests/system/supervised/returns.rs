@@ -44,7 +44,8 @@ impl BotFolder {
     /// Gives the fetched member two new roles in turn. Returns them, and a third one that marks the end.
     async fn give_two_roles(&self) -> [String; 3] {
         let fetched = self.fetched(0).await;
-        let (guild, member) = (&fetched[0], &fetched[1]);
+        let guild = &fetched[0];
+        let member = &fetched[1];
         let [first, second] = [self.new_role(guild).await, self.new_role(guild).await];
         for role in [&first, &second] {
             let path = format!("{guild}/members/{member}/roles/{role}");

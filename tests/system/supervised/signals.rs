@@ -463,7 +463,8 @@ async fn the_detached_child_of_a_busy_bot_gets_sigterm_in_a_deploy() {
     bot.write("version", "careless");
     bot.write("bot.sh", "[ -e started ] || setsid sh child.sh & exec node $BOT");
     let line = bot.start(&format!("{RUN} sh bot.sh"));
-    let (busy, child) = (bot.pid("ready", 0).await, bot.pid("child", 0).await);
+    let busy = bot.pid("ready", 0).await;
+    let child = bot.pid("child", 0).await;
     bot.message_reaches(busy).await;
     bot.write("started", "");
 

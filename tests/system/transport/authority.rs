@@ -34,7 +34,8 @@ fn a_ca_is_created_once_and_only_its_owner_may_read_its_key() {
 
 #[test]
 fn files_that_do_not_fit_are_refused_by_name() {
-    let (one, other) = (ca(), ca());
+    let one = ca();
+    let other = ca();
     let [certificates, key] = ["ca.crt", "ca.key"].map(|name| one.path().join(name));
     let good = fs::read(&key).unwrap();
 

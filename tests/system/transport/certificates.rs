@@ -50,7 +50,8 @@ async fn no_certificate_is_refused() {
 
 #[tokio::test]
 async fn certificates_of_others_are_refused() {
-    let (own, other) = (ca(), ca());
+    let own = ca();
+    let other = ca();
     let node = own.node(1, 1);
     let elsewhere = CertificateIdentity::server(ClusterId(Uuid::from_u128(0xbad)), NodeId(2));
     let honest = names(&server(2));
@@ -191,7 +192,8 @@ async fn a_dialler_refuses_another_node_at_the_address() {
 
 #[tokio::test]
 async fn a_dialler_refuses_a_server_of_another_ca() {
-    let (own, other) = (ca(), ca());
+    let own = ca();
+    let other = ca();
     let one = own.node(1, 1);
     let false_two = other.node(2, 1);
 

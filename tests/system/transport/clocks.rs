@@ -24,8 +24,10 @@ fn made_at(ca: &Ca, node: u64, at: UnixMillis) -> Transport {
 
 #[tokio::test]
 async fn a_certificate_of_a_clock_that_was_hours_ahead_is_good() {
-    let (ca, now) = (ca(), UnixMillis::now());
-    let (one, two) = (ca.node(1, 1), made_at(&ca, 2, now.plus(3 * HOUR)));
+    let ca = ca();
+    let now = UnixMillis::now();
+    let one = ca.node(1, 1);
+    let two = made_at(&ca, 2, now.plus(3 * HOUR));
     introduce((&one, 1), (&two, 2));
 
     connected(&one, 2, |_| true).await;
@@ -38,7 +40,8 @@ async fn a_certificate_of_a_clock_that_was_hours_ahead_is_good() {
 
 #[tokio::test]
 async fn a_certificate_of_a_clock_that_was_days_ahead_or_behind_is_refused_by_both_sides() {
-    let (ca, now) = (ca(), UnixMillis::now());
+    let ca = ca();
+    let now = UnixMillis::now();
     let days = Duration::from_hours(72);
     let cases = [
         (now.plus(days), PeerRefusal::NotYetValid),
@@ -46,7 +49,8 @@ async fn a_certificate_of_a_clock_that_was_days_ahead_or_behind_is_refused_by_bo
     ];
 
     for (at, refusal) in cases {
-        let (one, two) = (ca.node(1, 1), made_at(&ca, 2, at));
+        let one = ca.node(1, 1);
+        let two = made_at(&ca, 2, at);
         introduce((&one, 1), (&two, 2));
 
         until("it is refused", async || one.counters().refusals(refusal) > 0).await;
@@ -65,7 +69,8 @@ async fn nodes_know_how_far_each_others_clocks_are_ahead() {
     let mut options = ca.options(1, 1);
     options.timings = calm();
     let clocks = options.clocks.clone();
-    let (one, two) = (start(options), ca.node(2, 1));
+    let one = start(options);
+    let two = ca.node(2, 1);
     introduce((&one, 1), (&two, 2));
 
     connected(&one, 2, |_| true).await;

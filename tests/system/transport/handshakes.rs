@@ -46,7 +46,8 @@ async fn garbage_is_ignored_and_not_amplified() {
     let socket = UdpSocket::bind(anywhere()).unwrap();
     socket.set_nonblocking(true).unwrap();
     let mut random = StdRng::seed_from_u64(7);
-    let (mut sent, mut received) = (0, 0);
+    let mut sent = 0;
+    let mut received = 0;
     let mut buffer = [0; 65536];
 
     for _ in 0..2000 {
@@ -81,7 +82,8 @@ async fn unfinished_handshakes_are_bounded_and_honest_nodes_get_through() {
     let mut attackers = JoinSet::new();
     let endpoints: Vec<_> = (0..8).map(|_| raw::client(None, b"apolo/1")).collect();
     for nth in 0..FLOOD {
-        let (endpoint, to) = (endpoints[nth % endpoints.len()].clone(), relay.address);
+        let endpoint = endpoints[nth % endpoints.len()].clone();
+        let to = relay.address;
         attackers.spawn(async move { fate(&endpoint, to).await });
     }
     until("addresses have to be proven", async || one.counters().retries() > 0).await;

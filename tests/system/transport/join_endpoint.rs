@@ -223,7 +223,8 @@ fn impostor(certificate: NodeCertificate, ca: &Ca) -> (Transport, Echo) {
         Credentials::new(certificate, ca.authority.roots().expect("roots")).expect("a certificate");
     let mut options = TransportOptions::quic(anywhere(), credentials, BootEpoch(1));
     options.timings = calm();
-    let (transport, echo) = (harness::transport::start(options), Echo::default());
+    let transport = harness::transport::start(options);
+    let echo = Echo::default();
     transport.serve_join_requests(echo.clone());
     (transport, echo)
 }
@@ -239,7 +240,8 @@ fn minted(
 
 #[tokio::test]
 async fn a_joiner_tells_a_false_member_nothing() {
-    let (real, false_one) = (ca(), ca());
+    let real = ca();
+    let false_one = ca();
     let now = UnixMillis::now();
     let real_authority = real.authority.certificate().clone();
     let long_ago = UnixMillis(now.0 - 7_200_000);
@@ -272,7 +274,8 @@ async fn a_joiner_tells_a_false_member_nothing() {
 
 #[tokio::test]
 async fn a_joining_node_needs_a_new_token_to_trust_a_new_ca() {
-    let (old, new) = (ca(), ca());
+    let old = ca();
+    let new = ca();
     let (one, _echo) = member(&new, 1);
 
     let error = JoinConnection::at(one.address(), old.authority.pin(), PATIENCE).await.unwrap_err();

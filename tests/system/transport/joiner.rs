@@ -27,7 +27,8 @@ fn joiner(ca: &harness::transport::Ca, node: u64) -> Transport {
 #[tokio::test]
 async fn a_joiner_learns_who_is_at_an_address_and_asks_to_join() {
     let ca = ca();
-    let (one, new) = (ca.node(1, 1), joiner(&ca, 9));
+    let one = ca.node(1, 1);
+    let new = joiner(&ca, 9);
 
     let meeting = new.meet(one.address(), PATIENCE).await.unwrap();
 

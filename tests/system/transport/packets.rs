@@ -17,7 +17,8 @@ const ETHERNET: usize = 1_472;
 /// Two nodes on a network that drops larger packets without a word.
 async fn nodes_with_packets_of(bytes: usize) -> (Transport, Transport, Relay) {
     let ca = ca();
-    let (one, two) = (ca.node(1, 1), ca.node(2, 1));
+    let one = ca.node(1, 1);
+    let two = ca.node(2, 1);
     let relay = Relay::to(two.address()).await;
     relay.sizes.limit.store(bytes, SeqCst);
     one.peer(NodeId(2), relay.address);

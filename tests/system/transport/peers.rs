@@ -250,7 +250,8 @@ async fn addresses_are_asked_for_before_every_attempt() {
     let ca = ca();
     let [one, two] = [ca.node(1, 1), ca.node(2, 1)];
     let nobody = std::net::UdpSocket::bind(anywhere()).unwrap();
-    let (nowhere, there) = (nobody.local_addr().unwrap(), two.address());
+    let nowhere = nobody.local_addr().unwrap();
+    let there = two.address();
     let asked = Arc::new(AtomicUsize::new(0));
     let mut options = ca.options(3, 1);
     options.timings.connect = Duration::from_millis(100);

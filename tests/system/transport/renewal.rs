@@ -92,7 +92,8 @@ async fn a_renewed_certificate_takes_over_without_a_lost_request() {
 
 #[tokio::test]
 async fn a_ca_is_replaced_in_three_steps_without_a_lost_request() {
-    let (old, new) = (ca(), ca());
+    let old = ca();
+    let new = ca();
     let [one, two] = [node(&old, 1), node(&old, 2)];
     introduce((&one.transport, 1), (&two.transport, 2));
     connected(&one.transport, 2, |_| true).await;
@@ -138,7 +139,8 @@ fn both_trusted(old: &Ca, new: &Ca) -> CertificateAuthority {
 
 #[tokio::test]
 async fn a_peer_whose_ca_is_no_longer_trusted_is_disconnected() {
-    let (old, new) = (ca(), ca());
+    let old = ca();
+    let new = ca();
     let [one, two] = [node(&old, 1), node(&old, 2)];
     introduce((&one.transport, 1), (&two.transport, 2));
     connected(&one.transport, 2, |_| true).await;
@@ -152,7 +154,8 @@ async fn a_peer_whose_ca_is_no_longer_trusted_is_disconnected() {
 
 #[tokio::test]
 async fn the_certificate_follows_the_authoritys_directory_and_survives_a_wrong_one() {
-    let (own, other) = (ca(), ca());
+    let own = ca();
+    let other = ca();
     let credentials = own.credentials(&server(1), HOUR);
     let mut renewal = CertificateRenewal::new(own.path());
     (renewal.lifetime, renewal.check_every) = (HOUR * 2, Duration::from_millis(20));

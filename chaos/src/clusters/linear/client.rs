@@ -83,8 +83,10 @@ impl Client {
         counts: Arc<OperationCounts>,
         began: Instant,
     ) -> Self {
-        let (tries, connections) = (nodes.len(), nodes.iter().map(|_| None).collect());
-        let (home, operations) = (id % tries, Vec::new());
+        let tries = nodes.len();
+        let connections = nodes.iter().map(|_| None).collect();
+        let home = id % tries;
+        let operations = Vec::new();
         Self { id, nodes, connections, workload, counts, began, operations, home, tries }
     }
 

@@ -129,7 +129,8 @@ async fn record(
     nth: usize,
     fault: Fault,
 ) -> Result<(History, Recorded), ClusterError> {
-    let (counts, began) = (Arc::new(OperationCounts::default()), Instant::now());
+    let counts = Arc::new(OperationCounts::default());
+    let began = Instant::now();
     let client = |id: usize| {
         let seed = options.seed.wrapping_add(((nth * (CLIENTS + options.nodes) + id) as u64) << 32);
         let workload = Workload::new(StdRng::seed_from_u64(seed), nth, id, options.stale);

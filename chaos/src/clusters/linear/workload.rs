@@ -108,7 +108,8 @@ impl Workload {
         let ask = match ask {
             Ask::Get => KvAsk::Get { key, local: self.stale },
             Ask::Put { value, expected } => {
-                let (value, expected) = (KvText::Text(value.clone()), on_the_wire(expected));
+                let value = KvText::Text(value.clone());
+                let expected = on_the_wire(expected);
                 KvAsk::Put { key, value, ttl_ms: None, expected }
             }
             Ask::Delete { expected } => KvAsk::Delete { key, expected: on_the_wire(expected) },

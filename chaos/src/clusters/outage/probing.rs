@@ -62,7 +62,8 @@ impl Probes {
         self.asked += later.asked;
         self.red += later.red;
         for (reason, red) in later.reasons {
-            let (first, last) = (by + red.first, by + red.last);
+            let first = by + red.first;
+            let last = by + red.last;
             let same = self.reasons.entry(reason).or_insert(Red { count: 0, first, ..red });
             (same.count, same.last) = (same.count + red.count, last);
         }
@@ -99,7 +100,9 @@ async fn probe(
     lasts: Duration,
     told: impl Fn(u64),
 ) -> (Probes, Option<Duration>) {
-    let (began, mut probes, mut told_after) = (Instant::now(), Probes::default(), None);
+    let began = Instant::now();
+    let mut probes = Probes::default();
+    let mut told_after = None;
     while began.elapsed() < lasts {
         for path in ["/health", "/ready"] {
             probes.ask(nodes, path, began.elapsed()).await;
@@ -118,7 +121,8 @@ pub(super) async fn with_probes<T>(
     something: impl Future<Output = T>,
     nodes: &[SocketAddr],
 ) -> (T, Probes) {
-    let (began, mut probes) = (Instant::now(), Probes::default());
+    let began = Instant::now();
+    let mut probes = Probes::default();
     let mut something = std::pin::pin!(something);
     loop {
         tokio::select! {

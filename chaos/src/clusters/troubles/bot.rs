@@ -72,7 +72,8 @@ impl Bot {
     pub(super) fn start_process(&mut self) -> JoinSet<()> {
         let mut shards = JoinSet::new();
         for shard in 0..self.total {
-            let (shared, answers) = (Arc::clone(&self.shared), JoinSet::new());
+            let shared = Arc::clone(&self.shared);
+            let answers = JoinSet::new();
             let identify = bot::identify(TOKEN, INTENTS, &json!({ "shard": [shard, self.total] }));
             shards.spawn(
                 BotShard { shared, server: 0, session: Session::new(identify), answers }.run(),
@@ -187,7 +188,8 @@ impl BotShard {
             "GUILD_CREATE" => self.shared.arrivals().guilds += 1,
             "MESSAGE_CREATE" => self.shared.arrivals().note(event_id(text)?, UnixMillis::now()),
             "INTERACTION_CREATE" => {
-                let (id, token) = (event_id(text)?, first_value(text, "\"token\":")?.to_owned());
+                let id = event_id(text)?;
+                let token = first_value(text, "\"token\":")?.to_owned();
                 self.shared.arrivals().note(id, UnixMillis::now());
                 while self.answers.try_join_next().is_some() {}
                 self.answers.spawn(Arc::clone(&self.shared).answer(self.server, id, token));

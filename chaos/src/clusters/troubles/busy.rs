@@ -12,7 +12,8 @@ const WRITE_BYTES: usize = 64 << 20;
 
 /// Uses all processors and the disk of the temporary directory, until the guard is dropped.
 pub(super) fn keep_busy() -> io::Result<DropGuard> {
-    let (stop, file) = (CancellationToken::new(), tempfile::tempfile()?);
+    let stop = CancellationToken::new();
+    let file = tempfile::tempfile()?;
     for _ in 0..thread::available_parallelism()?.get() * THREADS_PER_PROCESSOR {
         let stop = stop.child_token();
         thread::spawn(move || {

@@ -49,8 +49,10 @@ pub(super) struct Observed {
 impl Stage {
     /// Returns when the trouble is over. A killed node stays away.
     pub(super) async fn cause(&mut self, bot: &mut Bot) -> Result<Observed, ClusterError> {
-        let (Roles { leader, entry, follower }, lasts) = (self.roles, self.trial.lasts);
-        let (all, mut observed) = ([leader, entry, follower], Observed::default());
+        let Roles { leader, entry, follower } = self.roles;
+        let lasts = self.trial.lasts;
+        let all = [leader, entry, follower];
+        let mut observed = Observed::default();
         match self.trial.trouble {
             Trouble::FollowerDisk => self.stall(&[follower]).await,
             Trouble::LeaderDisk => self.stall(&[leader]).await,

@@ -26,7 +26,8 @@ impl SlowLinks {
         round_trip: Duration,
         loss: f64,
     ) -> io::Result<Self> {
-        let (mut relays, mut diverted) = (JoinSet::new(), Vec::new());
+        let mut relays = JoinSet::new();
+        let mut diverted = Vec::new();
         for &(from, to) in ports {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             diverted.push(((from, to), socket.local_addr()?.port()));

@@ -48,7 +48,8 @@ impl Load {
             (EventKind::MessageCreate, rate.saturating_sub(COMMANDS_PER_SECOND)),
         ];
         let mut ticks = interval(Duration::from_millis(1_000 / TICKS_PER_SECOND));
-        let (mut sent, mut tick) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut tick = 0;
         while let Some(due_at) = self.stop.run_until_cancelled(ticks.tick()).await {
             self.behind_ms.store(due_at.elapsed().as_millis() as u64, Ordering::Relaxed);
             if self.held.load(Ordering::Relaxed) {

@@ -47,7 +47,8 @@ impl Outcome {
     #[must_use]
     pub fn figure(&self) -> (&'static str, Duration, Option<Duration>) {
         use Trouble as T;
-        let (bot, took) = (&self.bot, self.observed.took);
+        let bot = &self.bot;
+        let took = self.observed.took;
         let (name, value, limit_ms) = match self.trouble {
             T::SlowSyncsForm => ("formed in", took, None),
             // The shard has lost its session. `losses` decides whether it may.
@@ -73,7 +74,8 @@ impl Outcome {
     #[must_use]
     pub fn misses(&self) -> Vec<String> {
         use Trouble as T;
-        let (bot, (figure, value, limit)) = (&self.bot, self.figure());
+        let bot = &self.bot;
+        let (figure, value, limit) = self.figure();
         let is_planned = matches!(self.trouble, T::Upgrade | T::Deploy);
         let kept_rate = self.observed.load_behind <= LOAD_BEHIND_MAX;
         let goals = [
@@ -115,7 +117,8 @@ impl Outcome {
 
     /// When the last node named the cause, or how many did.
     fn named(&self) -> String {
-        let (named, all) = (self.named_after.iter().flatten(), self.named_after.len());
+        let named = self.named_after.iter().flatten();
+        let all = self.named_after.len();
         match (named.clone().count(), named.max()) {
             (count, _) if count < all => format!("{count} of {all}"),
             (_, Some(last)) => format!("{:.1} s", last.as_secs_f64()),
@@ -200,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_loss_that_the_trouble_forces_is_a_known_limit_and_any_other_a_miss() {
-        let (forced, avoidable) = (Trouble::NoQuorum, Trouble::FollowerDiscord);
+        let forced = Trouble::NoQuorum;
+        let avoidable = Trouble::FollowerDiscord;
 
         assert_eq!(
             verdict(forced, 50, [0, 324, 0]),

@@ -73,7 +73,8 @@ pub(super) struct Stage {
 impl Stage {
     /// Starts everything but the nodes and their bot.
     pub(super) async fn prepare(trial: Trial) -> Result<Self, ClusterError> {
-        let (nodes, shards) = (trial.trouble.nodes(), trial.trouble.shards());
+        let nodes = trial.trouble.nodes();
+        let shards = trial.trouble.shards();
         let mut discord = simulator::Options {
             guilds: GUILDS,
             tiny_guilds: true,
@@ -111,14 +112,16 @@ impl Stage {
         self.form().await?;
         let mut bot = self.connect_bot().await?;
         let [sent, sent_direct] = [&self.cluster.simulator, &self.direct_discord].map(|discord| {
-            let (load, discord) = (Arc::clone(&self.load), Arc::clone(discord));
+            let load = Arc::clone(&self.load);
+            let discord = Arc::clone(discord);
             tokio::spawn(async move { load.run(&discord, trouble.shards(), rate).await })
         });
         sleep(BEFORE).await;
 
         // 2. The trouble comes and goes.
         let names: Vec<_> = (0..trouble.nodes()).map(name).collect();
-        let (cause, stop) = (Cause::of(trouble, self.roles, &names), self.load.stop.clone());
+        let cause = Cause::of(trouble, self.roles, &names);
+        let stop = self.load.stop.clone();
         let nodes = names.iter().zip(self.cluster.nodes.http_addresses());
         let watched = nodes.map(|(name, address)| watch(name, address, cause.as_ref(), &stop));
         let began = UnixMillis::now();
@@ -143,7 +146,8 @@ impl Stage {
             Some(format!("{} exited ({status}): {}", name(nth), self.cluster.last_line(nth)))
         };
         let exits = (0..trouble.nodes()).filter_map(exit).collect();
-        let (leader, entry) = (&names[self.roles.leader], &names[self.roles.entry]);
+        let leader = &names[self.roles.leader];
+        let entry = &names[self.roles.entry];
         let mut warnings = vec![format!(
             "began at {}: {leader} leads, {entry} is the entry node",
             time_of_day(began)
@@ -154,7 +158,8 @@ impl Stage {
 
     /// Starts the nodes, and gives each the same number of shards.
     async fn form(&mut self) -> Result<(), ClusterError> {
-        let (began, count) = (Instant::now(), self.trial.trouble.nodes());
+        let began = Instant::now();
+        let count = self.trial.trouble.nodes();
         let program = self.trial.older.as_ref().unwrap_or(&self.trial.apolo).clone();
         for nth in 0..count {
             self.start_node(nth, &program)?;

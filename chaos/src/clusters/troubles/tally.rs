@@ -128,7 +128,8 @@ impl Tally {
 }
 
 fn silence(sent: &[Sent], arrivals: &Arrivals, end: UnixMillis) -> Duration {
-    let (mut next_arrivals, mut longest) = (BTreeMap::new(), Duration::ZERO);
+    let mut next_arrivals = BTreeMap::new();
+    let mut longest = Duration::ZERO;
     for event in sent.iter().rev() {
         let next = next_arrivals.entry(event.shard).or_insert(end);
         *next = arrivals.of(event).unwrap_or(end).min(*next);

@@ -33,7 +33,8 @@ impl Cause {
     /// `None` if the trouble has no lasting cause in a disk, a link or Discord.
     pub(super) fn of(trouble: Trouble, roles: Roles, names: &[String]) -> Option<Self> {
         use Trouble as T;
-        let (Roles { leader, entry, follower }, all) = (roles, (0..names.len()).collect());
+        let Roles { leader, entry, follower } = roles;
+        let all = (0..names.len()).collect();
         let (words, nodes) = match trouble {
             T::FollowerDisk => (DISK, vec![follower]),
             T::LeaderDisk => (DISK, vec![leader]),
@@ -70,7 +71,9 @@ pub(super) async fn watch(
     cause: Option<&Cause>,
     stop: &CancellationToken,
 ) -> NodeWarnings {
-    let (began, mut seen, mut said) = (Instant::now(), BTreeSet::new(), NodeWarnings::default());
+    let began = Instant::now();
+    let mut seen = BTreeSet::new();
+    let mut said = NodeWarnings::default();
     while stop.run_until_cancelled(sleep(READ_EVERY)).await.is_some() {
         let Some(ready) = read_json::<Readiness>(address, "/ready").await else { continue };
         let failed = ready
@@ -79,8 +82,8 @@ pub(super) async fn watch(
             .filter(|condition| !condition.holds)
             .map(|condition| condition.detail);
         for text in failed.chain(ready.notes) {
-            let (after, names) =
-                (began.elapsed(), cause.is_some_and(|cause| cause.is_named(name, &text)));
+            let after = began.elapsed();
+            let names = cause.is_some_and(|cause| cause.is_named(name, &text));
             said.named_after = said.named_after.or_else(|| names.then_some(after));
             // A text that differs only in its numbers is the same warning.
             let words = text

@@ -244,7 +244,8 @@ impl Rounds {
     }
 
     fn begin_restore(&mut self) -> JoinHandle<bool> {
-        let (counts, nodes) = (Arc::clone(&self.counts), self.cluster.nodes.http_addresses());
+        let counts = Arc::clone(&self.counts);
+        let nodes = self.cluster.nodes.http_addresses();
         let id = self.random.random();
         tokio::spawn(async move {
             let mut restores = counts.restores.write().await;

@@ -192,7 +192,8 @@ impl Writer {
             }
             found => {
                 let Slot { acknowledged, sent, .. } = slot;
-                let (found, length) = (found.map(|version| version.to_string()), text.len());
+                let found = found.map(|version| version.to_string());
+                let length = text.len();
                 let found = found.unwrap_or_else(|| "none".to_owned());
                 self.counts.complain(format!(
                     "{key}: version {found} of {length} bytes, but {acknowledged} was acknowledged and {sent} sent"

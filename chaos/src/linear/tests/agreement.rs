@@ -123,10 +123,12 @@ fn verdict(history: &History) -> bool {
 /// and how many were rejected.
 fn compare(seed: u64, count: usize, most: usize, cut: bool, other: impl Fn(&History) -> bool) {
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for nth in 0..count {
         let history = history(&mut random, most, cut);
-        let (ours, theirs) = (verdict(&history), other(&history));
+        let ours = verdict(&history);
+        let theirs = other(&history);
         assert_eq!(ours, theirs, "seed {seed}, history {nth}: {history:#?}");
         *(if ours { &mut accepted } else { &mut rejected }) += 1;
     }

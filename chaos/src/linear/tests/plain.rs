@@ -69,7 +69,9 @@ const LIES: usize = 6;
 /// A random history of several clients with one key. Some requests get no answer, and some get a wrong one.
 pub(super) fn history(random: &mut StdRng, most: usize, unknown: bool) -> History {
     const CLIENTS: usize = 3;
-    let (mut key, mut now, counts) = (Plain::default(), 0, random.random_ratio(1, 4));
+    let mut key = Plain::default();
+    let mut now = 0;
+    let counts = random.random_ratio(1, 4);
     let mut clients = [const { At::Rest }; CLIENTS];
     let mut operations = Vec::new();
     let mut asked = 0;

@@ -242,7 +242,8 @@ fn a_history_that_was_saved_is_read_as_it_was() {
 fn a_long_history_of_one_key_is_checked_within_its_time() {
     let mut operations = Vec::new();
     for nth in 0..10_000_u64 {
-        let (client, from) = ((nth % 8) as usize, nth * 10);
+        let client = (nth % 8) as usize;
+        let from = nth * 10;
         let answer = Answer::Counted { revision: nth + 1, number: nth as i64 + 1 };
         operations.push(operation(client, (from, from + 75), Ask::Increment { by: 1 }, answer));
     }

@@ -110,13 +110,15 @@ impl EventLedger {
         match name {
             "GUILD_CREATE" => {
                 let roles = data["roles"].as_array()?.iter().filter_map(|role| id(&role["id"]));
-                let (guild, roles) = (GuildId(id(&data["id"])?), roles.collect());
+                let guild = GuildId(id(&data["id"])?);
+                let roles = roles.collect();
                 record::trace(&format!("{reader:?} gets guild {guild} with the roles {roles:?}"));
                 cache.insert(guild, roles);
                 None
             }
             "GUILD_ROLE_CREATE" => {
-                let (guild, role) = (GuildId(id(&data["guild_id"])?), id(&data["role"]["id"])?);
+                let guild = GuildId(id(&data["guild_id"])?);
+                let role = id(&data["role"]["id"])?;
                 Some((guild, role, cache.get_mut(&guild).is_some_and(|roles| !roles.insert(role))))
             }
             "MESSAGE_CREATE" => Some((GuildId(id(&data["guild_id"])?), id(&data["id"])?, false)),

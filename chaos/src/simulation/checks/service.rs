@@ -24,7 +24,8 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(4);
 pub(crate) async fn watch_status(world: &World, machine: usize) -> Option<()> {
     let worked_at = || world.events.lock().worked_at;
     while world.phase() <= Phase::Faults {
-        let (last, mut is_healthy) = (worked_at(), false);
+        let last = worked_at();
+        let mut is_healthy = false;
         if !last.is_zero() && now() >= last + DOWN_FROM {
             let view = world.node(machine)?.probe.api.upgrade()?.survey().await;
             is_healthy = view.health.is_some() && view.verdict() == HealthStatus::Healthy;
@@ -63,7 +64,8 @@ impl Service {
 
     /// Checks at the end of the trouble that each shard and each node has connected at most once a second.
     pub(crate) fn check_connections(&self) {
-        let (plan, span) = (&self.world.plan, self.trouble.span());
+        let plan = &self.world.plan;
+        let span = self.trouble.span();
         let opened = self.world.discord.lock().connections_opened - self.connections;
         let most = (u64::from(plan.shards) + plan.nodes as u64) * span.as_secs();
         check(Condition::NoStorm, opened <= most, || format!("{opened} connections in {span:?}"));
@@ -71,15 +73,18 @@ impl Service {
 
     /// Whether each event has arrived, or is late already.
     pub(crate) fn is_decided(&self) -> bool {
-        let (waits, wait_max) = (self.waits(), self.trouble.limits().wait_max);
+        let waits = self.waits();
+        let wait_max = self.trouble.limits().wait_max;
         let ledger = self.world.events.lock();
         waits.iter().all(|(wait, event)| *wait > wait_max || ledger.was_delivered(*event))
     }
 
     pub(crate) fn check(&self) {
         let Limits { wait_max, late_percent_max, may_identify, .. } = self.trouble.limits();
-        let (waits, name) = (self.waits(), self.trouble.name());
-        let (all, late) = (waits.len(), waits.iter().filter(|(wait, _)| *wait > wait_max).count());
+        let waits = self.waits();
+        let name = self.trouble.name();
+        let all = waits.len();
+        let late = waits.iter().filter(|(wait, _)| *wait > wait_max).count();
         let (longest, event) = waits.into_iter().max().unwrap_or_default();
         let summary = format!(
             "{name}: {late} of {all} events wait over {wait_max:?}; event {event} waits {longest:.2?}"
@@ -94,7 +99,8 @@ impl Service {
 
     /// How long each event has waited, with its number.
     fn waits(&self) -> Vec<(Duration, u64)> {
-        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let discord = self.world.discord.lock();
+        let ledger = self.world.events.lock();
         let from = if self.trouble.limits().holds_events { self.ends_at } else { Duration::ZERO };
         let events = discord.happened_at.iter().zip(1..).skip(self.events);
         let wait = |(at, event): (&Duration, u64)| {

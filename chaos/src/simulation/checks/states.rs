@@ -67,7 +67,8 @@ impl States {
         {
             record::tell(&format!("  {} leads in term {}", leader.name, lead.term));
         }
-        let (was, is) = (before.resharding(), state.resharding());
+        let was = before.resharding();
+        let is = state.resharding();
         match (&is.side, &is.aborted) {
             (Some(side), _) if was.last != is.last => {
                 record::tell(&format!("  a change to {} shards begins", side.config.total))
@@ -93,7 +94,8 @@ impl States {
     /// An event that has happened while an old shard had no session may be lost. The bot must have all later ones that a new
     /// shard skips.
     fn check_switch(&self, world: &World, state: &State) {
-        let (mut discord, events) = (world.discord.lock(), world.events.lock());
+        let mut discord = world.discord.lock();
+        let events = world.events.lock();
         let old = self.newest.shards().values().filter_map(session_of);
         discord.owed_after = old
             .map(|session| discord.sessions[session].began_after)
@@ -119,8 +121,8 @@ impl States {
 
     fn check_shard(&self, world: &World, state: &State, id: ShardId, shard: &Shard) {
         let is_same_set = state.resharding().live == self.newest.resharding().live;
-        let (discord, before) =
-            (world.discord.lock(), self.newest.shards().get(&id).filter(|_| is_same_set));
+        let discord = world.discord.lock();
+        let before = self.newest.shards().get(&id).filter(|_| is_same_set);
         let session = session_of(shard);
         if let Some(former) = before.and_then(session_of).filter(|former| Some(*former) != session)
         {
@@ -147,7 +149,8 @@ impl States {
 
 /// The first line in which two states print differently, after the fields that lead to it.
 fn first_difference(ours: &State, theirs: &State) -> String {
-    let (ours, theirs) = (format!("{ours:#?}"), format!("{theirs:#?}"));
+    let ours = format!("{ours:#?}");
+    let theirs = format!("{theirs:#?}");
     let mut path = Vec::new();
     for (our, their) in ours.lines().zip(theirs.lines()) {
         path.truncate((our.len() - our.trim_start().len()) / 4);

@@ -39,7 +39,8 @@ impl MemberHistory {
             members.retain(|user, _| !self.unsure.contains(&(guild, *user)));
             members
         };
-        let (list, mut members) = (sure(list), self.after(guild, since));
+        let list = sure(list);
+        let mut members = self.after(guild, since);
         let mut later = self.changes[since..].iter().filter(|(of, ..)| *of == guild);
         while sure(&members) != list {
             let Some(change) = later.next() else { return false };

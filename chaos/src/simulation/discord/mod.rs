@@ -290,7 +290,8 @@ impl Discord {
 
     /// Passes on the frames that are due, and lets events happen if `has_events`.
     pub(crate) fn advance(&mut self, has_events: bool) {
-        let (now, mut arrived) = (now(), Vec::new());
+        let now = now();
+        let mut arrived = Vec::new();
         let is_due = |(due, _): &mut (Duration, DiscordFrame)| *due <= now;
         self.connections.retain(|id, connection| {
             if let Some(outage) = self.outages.get(&connection.machine) {
@@ -344,7 +345,8 @@ impl Discord {
         self.events += 1;
         self.happened_at.push(now());
         self.happened_in.push(guild);
-        let (event, id) = (self.events, guild.0);
+        let event = self.events;
+        let id = guild.0;
         let (name, data) = if is_role {
             self.guilds.entry(guild).or_default().insert(event);
             let role = format!(r#"{{"id":"{event}","permissions":"0"}}"#);
@@ -468,7 +470,8 @@ impl Discord {
 
     fn accept(&mut self, machine: usize, shard: mpsc::UnboundedSender<DiscordFrame>) -> u64 {
         self.connections_opened += 1;
-        let (id, latency) = (self.connections_opened, millis(2, 60));
+        let id = self.connections_opened;
+        let latency = millis(2, 60);
         let (set, silent_until, named, awaits_heartbeat, to_shard, to_discord) = Default::default();
         self.connections.insert(
             id,

@@ -43,8 +43,8 @@ impl Discord {
 
     /// Acts if the buffer of a connected session is full.
     pub(super) fn follow_buffer(&mut self, session: usize, id: u64) {
-        let (Session { buffer, dispatches, .. }, may_lose) =
-            (&self.sessions[session], self.may_lose_a_session());
+        let Session { buffer, dispatches, .. } = &self.sessions[session];
+        let may_lose = self.may_lose_a_session();
         let is_full = buffer.overflows(dispatches.len());
         let (asks, ends) = match self.buffers.when_full {
             WhenFull::Evicts => (false, false),

@@ -14,7 +14,8 @@ const DEPLOY_WITHIN: Duration = Duration::from_secs(15);
 
 /// Starts a process after a pause, and then stops the earlier ones of its bot shard.
 pub(crate) fn deploy(world: &'static World, shard: [u64; 2], start: Duration) {
-    let (earlier, late) = (world.living(), now() + DEPLOY_WITHIN);
+    let earlier = world.living();
+    let late = now() + DEPLOY_WITHIN;
     let new = Process::start(world, shard, None, Habits { start, ..world.plan.habits });
     world.outside.handle().spawn(async move {
         while new.count("READY") == 0 && now() < late {

@@ -28,7 +28,8 @@ impl Process {
     }
 
     pub(crate) fn save_file(&self) {
-        let (key, mut file) = (self.file_key(), self.file.lock());
+        let key = self.file_key();
+        let mut file = self.file.lock();
         let Some((key, versions)) = key.zip(file.versions) else { return };
         let mut all = WRITERS.lock();
         let writers = all.entry(key).or_default();

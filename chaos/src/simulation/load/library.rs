@@ -82,7 +82,8 @@ impl Library {
     }
 
     async fn connect(process: &'static Process, habits: Habits) {
-        let (id, (awaited, last_events, tasks)) = (process.id, Default::default());
+        let id = process.id;
+        let (awaited, last_events, tasks) = Default::default();
         let mut library = Self { process, habits, awaited, last_events, tasks };
         let address = if process.host.is_some() { 0x7f00_0001 } else { 0x0a01_0000 + id as u32 };
         loop {
@@ -118,7 +119,8 @@ impl Library {
         let beat_every = Duration::from_millis(hello["heartbeat_interval"].as_u64()?);
         let mut owes_report = hello["awaits_ready"] == true;
         self.log_in(&mut socket).await?;
-        let (mut beat_at, mut is_answered) = (Instant::now() + beat_every, true);
+        let mut beat_at = Instant::now() + beat_every;
+        let mut is_answered = true;
         loop {
             let payload = tokio::select! {
                 payload = receive(&mut socket) => payload?,
@@ -168,7 +170,8 @@ impl Library {
                 (6, json!({ "token": TOKEN, "session_id": id, "seq": sequence }))
             }
             _ => {
-                let (shard, properties) = (self.process.shard, json!({ "browser": "Eris" }));
+                let shard = self.process.shard;
+                let properties = json!({ "browser": "Eris" });
                 (
                     2,
                     json!({ "token": TOKEN, "shard": shard, "intents": INTENTS, "properties": properties }),
@@ -180,8 +183,11 @@ impl Library {
 
     /// `None` if the connection breaks.
     async fn dispatch(&mut self, payload: &Value) -> Option<()> {
-        let (process, name, data) = (self.process, payload["t"].as_str()?, &payload["d"]);
-        let (world, reader) = (process.world, Reader::Process(process.id));
+        let process = self.process;
+        let name = payload["t"].as_str()?;
+        let data = &payload["d"];
+        let world = process.world;
+        let reader = Reader::Process(process.id);
         process.got.lock().sequence = payload["s"].as_u64();
         self.note(name);
         if name == "READY" {

@@ -35,12 +35,15 @@ async fn check_shard(
     known: &mut BTreeSet<GuildId>,
 ) -> Option<()> {
     let state = Arc::clone(&node.probe.raft.states().borrow());
-    let (shard, epoch) = (state.shard(id)?, node.registry.epoch(id)?);
+    let shard = state.shard(id)?;
+    let epoch = node.registry.epoch(id)?;
     shard.assignment().filter(|assignment| {
         assignment.epoch == epoch && assignment.node == node.probe.raft.id()
     })?;
-    let (reader, commands) = (node.registry.guilds(id)?, node.registry.commands(id)?);
-    let (session, checkpoint) = (session_of(shard)?, shard.checkpoint().sequence.0 as usize);
+    let reader = node.registry.guilds(id)?;
+    let commands = node.registry.commands(id)?;
+    let session = session_of(shard)?;
+    let checkpoint = shard.checkpoint().sequence.0 as usize;
     let (guilds, since) = {
         let discord = world.discord.lock();
         let own =
@@ -59,7 +62,8 @@ async fn check_shard(
             continue;
         };
         is_new.then(|| record::count(MOVED_LISTS));
-        let (list, discord) = (read(&list), world.discord.lock());
+        let list = read(&list);
+        let discord = world.discord.lock();
         let history = &discord.member_history;
         let is_right = list.as_ref().is_some_and(|list| history.has_had(guild, since, list));
         check(Condition::ListsAreRight, is_right, || {

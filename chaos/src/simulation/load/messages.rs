@@ -68,7 +68,8 @@ pub(super) async fn run(world: &'static World, ipc: Ipc) {
     while is_time_for_more(world).await {
         let mut ledger = world.messages.lock();
         ledger.sent += 1;
-        let (message, ipc) = (ledger.sent, ipc.clone());
+        let message = ledger.sent;
+        let ipc = ipc.clone();
         record::trace(&format!("message {message} is sent"));
         if world.plan.misses_no_broadcast {
             if ipc.broadcast(EVENT, &message).is_ok() {

@@ -99,8 +99,9 @@ impl Process {
     ) -> &'static Self {
         let mut all = world.processes.lock();
         let (got, cut, quit, crash, blocked_until, is_paused, exit) = Default::default();
-        let (id, entry, habits) =
-            (all.len(), Shared::new(host.map(|host| host.0)), Shared::new(habits));
+        let id = all.len();
+        let entry = Shared::new(host.map(|host| host.0));
+        let habits = Shared::new(habits);
         let process = Self {
             world,
             id,
@@ -222,7 +223,8 @@ impl Process {
     }
 
     async fn while_unblocked(&self, work: impl Future<Output = ()>) {
-        let (mut work, mut blocks) = (pin!(work), self.blocked_until.subscribe());
+        let mut work = pin!(work);
+        let mut blocks = self.blocked_until.subscribe();
         loop {
             let left = blocks.borrow_and_update().saturating_sub(now());
             let is_paused = *self.is_paused.lock();
@@ -261,7 +263,8 @@ impl LaunchedProcess for &'static Process {
     }
 
     fn signal(&mut self, signal: Signal) {
-        let (process, cleanup) = (*self, self.habits.lock().cleanup);
+        let process = *self;
+        let cleanup = self.habits.lock().cleanup;
         if matches!(signal, Signal::STOP | Signal::CONT) {
             *self.is_paused.lock() = signal == Signal::STOP;
             return self.blocked_until.send_modify(|_| {});

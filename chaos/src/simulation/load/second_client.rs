@@ -87,7 +87,8 @@ impl SecondClient {
         let identify =
             json!({ "token": TOKEN, "shard": process.shard, "intents": 1 | self.intents });
         send(&mut socket, 2, identify.clone()).await?;
-        let (mut beats, mut last_events) = (interval(Duration::from_secs(10)), BTreeMap::new());
+        let mut beats = interval(Duration::from_secs(10));
+        let mut last_events = BTreeMap::new();
         let mut leaves = Box::pin(sleep(self.stays.unwrap_or(Duration::MAX)));
         loop {
             let payload = tokio::select! {

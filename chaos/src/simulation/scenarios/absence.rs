@@ -94,7 +94,8 @@ fn stay_away(stage: &mut Stage, go: fn(&Process)) {
     run.connect(0, [0, 5]);
 
     run.counts_each_loss();
-    let (discord, ledger) = (run.world.discord.lock(), run.world.events.lock());
+    let discord = run.world.discord.lock();
+    let ledger = run.world.events.lock();
     for event in others.iter().flat_map(|process| process.got.lock().events.clone()) {
         let late = discord.happened_at[event as usize - 1] + seconds(15);
         assert!(ledger.delivered_at(event) <= Some(late), "event {event} is late");

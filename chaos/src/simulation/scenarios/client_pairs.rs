@@ -68,7 +68,8 @@ impl Pair {
 
     /// Whether the bot looks like the second client's next login, or like its replacement.
     fn is_unclear(self) -> bool {
-        let (is_elsewhere, is_alike) = (self.place != Place::Process, self.intents == EQUAL);
+        let is_elsewhere = self.place != Place::Process;
+        let is_alike = self.intents == EQUAL;
         let is_same_code = if self.leaves_before_the_bot() {
             is_elsewhere || is_alike
         } else {
@@ -168,13 +169,15 @@ scenarios!(
     }
 
     fn a_deploy_fails_if_the_client_with_the_most_intents_crashes(stage: &mut Stage) {
-        let (place, crashes) = (Place::Program, true);
+        let place = Place::Program;
+        let crashes = true;
         Pair { is_first: false, intents: MORE, place, stays: LATER, crashes, ..Pair::PLAIN }
             .play(stage);
     }
 
     fn a_deploy_just_after_the_crash_of_a_job_repeats_nothing(stage: &mut Stage) {
-        let (place, occasion) = (Place::Program, Occasion::FirstStart);
+        let place = Place::Program;
+        let occasion = Occasion::FirstStart;
         let job =
             Pair { is_first: false, intents: MORE, place, stays: LATER, crashes: true, occasion };
         stage.habits.second_client = Some(job.client());
@@ -190,7 +193,8 @@ scenarios!(
     }
 
     fn a_job_with_more_intents_that_crashes_costs_no_command(stage: &mut Stage) {
-        let (place, occasion) = (Place::Program, Occasion::StopAndStart);
+        let place = Place::Program;
+        let occasion = Occasion::StopAndStart;
         Pair { is_first: false, intents: MORE, place, stays: LATER, crashes: true, occasion }
             .play(stage);
     }

@@ -26,7 +26,8 @@ impl Run {
             .for_each(|guild| _ = self.world.discord.lock().cause(guild, true));
         self.loses_nothing(limit);
         self.within(limit, "both clients have Discord's guilds", |run| {
-            let (discord, ledger) = (run.world.discord.lock(), run.world.events.lock());
+            let discord = run.world.discord.lock();
+            let ledger = run.world.events.lock();
             [Reader::Process(process.id), Reader::SecondClient(process.id)]
                 .iter()
                 .all(|reader| ledger.caches.get(reader) == Some(&discord.guilds))
@@ -73,7 +74,8 @@ scenarios!(
     }
 
     fn a_client_with_more_intents_that_logs_in_and_out_costs_the_bot_no_event(stage: &mut Stage) {
-        let (after_ready, stays) = (Some(seconds(5)), Some(seconds(3)));
+        let after_ready = Some(seconds(5));
+        let stays = Some(seconds(3));
         stage.habits.second_client = Some(SecondClient {
             intents: MESSAGES | REACTIONS,
             after_ready,
@@ -137,7 +139,8 @@ scenarios!(
             (Duration::from_millis(400), Some(seconds(4)));
         let (run, old, _) = stage.hosts(1, "--backlog-time 0");
         run.set_events_per_second(0.0);
-        let (new, guild) = (run.deploy(), run.guilds()[0]);
+        let new = run.deploy();
+        let guild = run.guilds()[0];
         run.within(2, "the old process hands over", |_| new.count("READY") == 1);
 
         let message = run.write(guild);

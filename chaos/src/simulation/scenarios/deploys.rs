@@ -300,7 +300,8 @@ scenarios!(
         run.set_events_per_second(10.0);
         // The handover waits for the old process's pong. In some round, it ends just after the deploy is replaced.
         for pong_after in (0..200).step_by(25).map(Duration::from_millis) {
-            let (old, replaced) = (run.only_process(5), run.deploy());
+            let old = run.only_process(5);
+            let replaced = run.deploy();
             run.logs(5, "a process of the bot has identified");
             old.block(pong_after);
 
@@ -344,7 +345,8 @@ scenarios!(
             "the copies are spread",
             |run| matches!(places(run)[..], [one, other] if one != other),
         );
-        let (first, second) = (places(run)[0], places(run)[1]);
+        let first = places(run)[0];
+        let second = places(run)[1];
         run.edit([first], |habits| habits.is_broken = true);
 
         run.deploy();

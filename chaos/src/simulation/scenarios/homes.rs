@@ -83,7 +83,8 @@ scenarios!(
 
     fn a_home_that_returns_after_a_start_elsewhere_ends_its_process(stage: &mut Stage) {
         let (run, old, at) = stage.at_home();
-        let (lost, chosen) = (run.id(at), (at + 1) % 3);
+        let lost = run.id(at);
+        let chosen = (at + 1) % 3;
         run.allow_repeats();
         run.suffer(run.faults.isolate(at));
         run.within(10, "the loss", |run| !run.states.newest.is_host(lost));

@@ -194,7 +194,8 @@ impl Run {
 
     /// The events that no handler has finished, of those that Discord has sent.
     fn unhandled(&self) -> Vec<u64> {
-        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let discord = self.world.discord.lock();
+        let ledger = self.world.events.lock();
         let all = (0..self.world.plan.shards as usize)
             .flat_map(|session| discord.owed(session, usize::MAX));
         all.filter(|event| !ledger.is_handled(*event)).collect()

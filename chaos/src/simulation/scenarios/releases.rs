@@ -52,7 +52,8 @@ scenarios!(
         stage: &mut Stage,
     ) {
         let (run, at) = stage.released("");
-        let (new, soon) = (run.new_code(), Some(seconds(2)));
+        let new = run.new_code();
+        let soon = Some(seconds(2));
 
         for code in [
             Habits { is_broken: true, ..new },

@@ -21,7 +21,8 @@ scenarios!(
     fn without_a_report_commands_come_at_once_and_messages_after_ten_seconds(stage: &mut Stage) {
         stage.habits.prepares = Some(FOREVER);
         let run = stage.nodes(1, "");
-        let (process, guild) = (run.launch(0, [0, 1]), run.guilds()[0]);
+        let process = run.launch(0, [0, 1]);
+        let guild = run.guilds()[0];
         run.within(5, "it has its guilds", |_| process.got.lock().ready_at.is_some());
         run.pass(seconds(1));
 

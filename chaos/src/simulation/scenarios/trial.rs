@@ -20,7 +20,8 @@ impl Run {
                 Habit::Fragile => habits.crashes_after = Some(seconds(FRAGILE_FOR)),
             });
         }
-        let (began, mut lasting) = (now(), [vec![], vec![], vec![]]);
+        let began = now();
+        let mut lasting = [vec![], vec![], vec![]];
         let ends_at = began + seconds(round.ends_at());
         self.world.events.lock().allow_repeats(ends_at);
         for &(at, step) in &round.steps {
@@ -79,7 +80,8 @@ scenarios!(
         let (run, mut bot, _) = stage.hosts(3, &plan.flags());
 
         for (nth, round) in plan.rounds.iter().enumerate() {
-            let (mut places, hangs) = ([0, 1, 2], logged("the bot hangs"));
+            let mut places = [0, 1, 2];
+            let hangs = logged("the bot hangs");
             places[..=bot.machine().expect("a node has started it")].rotate_right(1);
             run.play_round(round, places);
             run.is_back(plan.allowed(nth));

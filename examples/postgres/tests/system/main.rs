@@ -32,7 +32,8 @@ async fn each_message_earns_one_coin_although_processes_are_killed() {
     };
     let directory = TempDir::new().expect("a directory");
     let mut chat = Chat::begin().await;
-    let (api, url) = (chat.discord.api_url(), postgres.url());
+    let api = chat.discord.api_url();
+    let url = postgres.url();
     let start = || bot::start(&api, &url, directory.path());
 
     let mut bot = start();
@@ -53,7 +54,8 @@ async fn each_message_earns_one_coin_although_processes_are_killed() {
     let status = bot.ended().await;
     assert!(status.success(), "{status}");
 
-    let (paid, earned) = (coins(&postgres).await, chat.earned);
+    let paid = coins(&postgres).await;
+    let earned = chat.earned;
     assert_eq!(total(&paid), total(&earned), "coins in all");
     assert!(paid == earned, "the right number of coins, to the wrong members");
 }

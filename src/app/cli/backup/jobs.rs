@@ -50,7 +50,8 @@ impl<'a> JobsRestore<'a> {
 
     /// Repeats a part until its outcome is known. The cluster skips the jobs that it has.
     async fn send<T: DeserializeOwned>(&self, part: &[u8]) -> Result<T, CommandFailure> {
-        let (after, until) = (self.after.to_string(), Instant::now() + REPEAT_FOR);
+        let after = self.after.to_string();
+        let until = Instant::now() + REPEAT_FOR;
         loop {
             match self.client.send(&["jobs", "restore", &after], part.to_vec()).await {
                 Err(failure) if failure.again() == Again::Soon && Instant::now() < until => {

@@ -165,7 +165,8 @@ impl KeysRestored {
             0 => String::new(),
             some => format!("; {} still held", many(some, "lock")),
         };
-        let (keys, revision) = (many(self.keys, "key"), thousands(self.revision));
+        let keys = many(self.keys, "key");
+        let revision = thousands(self.revision);
         format!("restored {keys}{gone} at revision {revision}{locks}")
     }
 }

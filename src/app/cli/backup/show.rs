@@ -26,7 +26,8 @@ pub(super) struct BackupSummary<'a> {
 
 impl<'a> BackupSummary<'a> {
     pub(super) fn new(file: &Path, bytes: usize, header: &'a BackupHeader) -> Self {
-        let (file, jobs) = (file.display().to_string(), JobCounts::default());
+        let file = file.display().to_string();
+        let jobs = JobCounts::default();
         Self { file, format: VERSION_WITHOUT_JOBS, file_bytes: bytes, header, jobs }
     }
 
@@ -80,7 +81,8 @@ impl<'a> BackupSummary<'a> {
         row("cluster", &cluster.to_string());
         row("revision", &thousands(*revision));
         row("holds", &keys(counts));
-        let (bytes, most) = (thousands(*bytes), thousands(TOTAL_BYTES_MAX));
+        let bytes = thousands(*bytes);
+        let most = thousands(TOTAL_BYTES_MAX);
         row("uses", &format!("{bytes} of the {most} bytes that a cluster can store"));
         if let Some(jobs) = self.jobs() {
             row("with", &jobs);

@@ -22,7 +22,8 @@ pub(super) fn wanted(config: &Config) -> Option<SocketAddr> {
 
 /// Prints the gateway's address, and the lines to put into a bot that `apolo dev` does not start itself.
 pub(super) fn introduce(address: SocketAddr, arguments: &Arguments) -> Result<(), CommandFailure> {
-    let (address, token) = (reached(address), arguments.token());
+    let address = reached(address);
+    let token = arguments.token();
     if !arguments.command.is_empty() {
         return say(format_args!("gateway    http://{address}/api"));
     }

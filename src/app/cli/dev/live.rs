@@ -135,7 +135,8 @@ impl Live {
         );
         if self.picture.is_term() {
             let rows = self.picture.rows(OTHER_LINES);
-            let (state, shown) = (run.node.state(), chosen(shards, rows));
+            let state = run.node.state();
+            let shown = chosen(shards, rows);
             let table = table(TITLES, shown.iter().map(|now| row(now, &state, rate(&now.shard))));
             let left_out = shards.len() - shown.len();
             let more =

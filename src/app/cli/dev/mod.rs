@@ -275,7 +275,8 @@ async fn run_single(
 
     let stop = CancellationToken::new();
     tokio::spawn(shutdown_requested(stop.clone()));
-    let (bot, consumers) = (Recorder::default(), consumers(&config));
+    let bot = Recorder::default();
+    let consumers = consumers(&config);
     let both = DevBot { recorder: bot.clone(), consumers: Arc::new(consumers.clone()) };
     let options = Options {
         consumers: Some(consumers),

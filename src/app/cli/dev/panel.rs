@@ -150,7 +150,8 @@ impl Panel {
 
     /// Notes whether the bot is connected, on any of the ports.
     pub(super) fn observe(&mut self, view: Option<&StatusView>) {
-        let (state, before) = (self.bot_state(), self.is_ready);
+        let state = self.bot_state();
+        let before = self.is_ready;
         if state.is_some()
             && let Some(view) = view
         {

@@ -140,7 +140,8 @@ fn shards(
     application: Option<&ApplicationInfo>,
     gateway: &GatewayInfo,
 ) -> Finding {
-    let (total, recommended) = (total(config, application, gateway), gateway.shards);
+    let total = total(config, application, gateway);
+    let recommended = gateway.shards;
     let detail = format!("a new cluster would run {total}; Discord recommends {recommended}");
     let multiple = multiple(application, gateway);
     if !total.is_multiple_of(multiple) {
@@ -167,7 +168,8 @@ fn identifies(
     gateway: &GatewayInfo,
 ) -> Finding {
     let limit = gateway.session_start_limit;
-    let (total, hours) = (total(config, application, gateway), limit.reset_after / 3_600_000);
+    let total = total(config, application, gateway);
+    let hours = limit.reset_after / 3_600_000;
     let detail = format!(
         "{} of {} left, {} at a time, full again in {hours} h",
         limit.remaining, limit.total, limit.max_concurrency

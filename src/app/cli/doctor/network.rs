@@ -54,7 +54,8 @@ async fn tcp(check: &'static str, port: Port, address: SocketAddr) -> Finding {
 
 /// Warns if looking up Discord's name is slow. The system's own time limit ends the look-up.
 pub(super) async fn name_server(config: &Config) -> Option<Finding> {
-    let (host, began) = (config.discord_api.domain()?, Instant::now());
+    let host = config.discord_api.domain()?;
+    let began = Instant::now();
     // Behind a proxy it may fail, and without one, the check of the token says so.
     drop(lookup_host((host, 0)).await.ok()?);
     let took = Some(began.elapsed()).filter(|duration| *duration >= LOOKUP_SLOW_FROM)?;

@@ -295,7 +295,8 @@ async fn list(arguments: List) -> Result<(), CommandFailure> {
     let List { queue, state, after, limit, local, common } = arguments;
     let asking = Asking::new(common)?;
     let mut listing = Listing::new(show::JOBS, asking.json);
-    let (mut after, mut left) = (JobId(after), limit.unwrap_or(usize::MAX));
+    let mut after = JobId(after);
+    let mut left = limit.unwrap_or(usize::MAX);
     while left > 0 {
         let list = JobsRequest::List { queue: queue.clone(), state, after, most: left, local };
         let rows: Vec<JobRow> = asking.ask(list).await?;

@@ -102,7 +102,8 @@ async fn acquire(
                 let token = done.token.ok_or_else(|| {
                     CommandFailure::failed("this version can't read the node's answer: use the node's own version of apolo")
                 })?;
-                let (until, renew_at) = (sent + (ttl - ttl / MARGIN), sent + ttl / 3);
+                let until = sent + (ttl - ttl / MARGIN);
+                let renew_at = sent + ttl / 3;
                 return Ok(AcquiredLock { asking, name, token, ttl, until, renew_at });
             }
             Err(failure) if failure.again() == Again::Same => return Err(failure),
@@ -152,7 +153,8 @@ impl AcquiredLock<'_> {
         if sent < self.renew_at {
             return Ok(());
         }
-        let (key, token) = (self.name.clone(), self.token);
+        let key = self.name.clone();
+        let token = self.token;
         let ask = KvAsk::Renew { key, token, ttl_ms: millis(self.ttl) };
         let left = self.until.since(sent);
         match tokio::time::timeout(left, self.asking.change(ask)).await {

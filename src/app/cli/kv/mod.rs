@@ -251,7 +251,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         Command::Get(arguments) => get(arguments).await,
         Command::Put(arguments) => put(arguments).await,
         Command::Cas(Cas { key, expected, value, ttl, common }) => {
-            let (value, expected) = (KvText::Text(value), Expected::Value(KvText::Text(expected)));
+            let value = KvText::Text(value);
+            let expected = Expected::Value(KvText::Text(expected));
             let put = KvAsk::Put { key, value, ttl_ms: ttl.map(millis), expected };
             changed(common, put).await
         }
@@ -282,7 +283,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 async fn list(List { prefix, after, limit, local, common }: List) -> Result<(), CommandFailure> {
     let asking = Asking::new(common)?;
     let mut listing = Listing::new(show::KEYS, asking.json);
-    let (mut after, mut left) = (after, limit.unwrap_or(usize::MAX));
+    let mut after = after;
+    let mut left = limit.unwrap_or(usize::MAX);
     while left > 0 {
         let list = KvAsk::List { prefix: prefix.clone(), after: after.take(), most: left, local };
         let rows: Vec<KvRow> = asking.ask(list).await?;
@@ -299,7 +301,8 @@ async fn list(List { prefix, after, limit, local, common }: List) -> Result<(), 
 async fn top(Top { board, limit, local, common }: Top) -> Result<(), CommandFailure> {
     let asking = Asking::new(common)?;
     let mut listing = Listing::new(show::SCORES, asking.json);
-    let (mut after, mut left) = (None, limit);
+    let mut after = None;
+    let mut left = limit;
     while left > 0 {
         let top = KvAsk::Top { key: board.clone(), most: left, after: after.clone(), local };
         let rows: Vec<KvScore> = asking.ask(top).await?;
@@ -361,14 +364,17 @@ async fn watch(Watch { prefix, from, common }: Watch) -> Result<(), CommandFailu
 /// Reads a value. Of a value that is too long, only the allowed part is kept in memory.
 pub(super) fn value_of(input: impl Read) -> Result<KvText, CommandFailure> {
     let failed = |error: io::Error| CommandFailure::failed(format!("can't read stdin: {error}"));
-    let (mut input, mut bytes) = (input.take(COUNTED_MAX), Vec::new());
+    let mut input = input.take(COUNTED_MAX);
+    let mut bytes = Vec::new();
     input.by_ref().take(VALUE_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(failed)?;
     match io::copy(&mut input, &mut io::sink()).map_err(failed)? {
         0 => Ok(KvText::of(&bytes)),
         more => {
-            let (length, most) = (bytes.len() as u64 + more, VALUE_BYTES_MAX as u64);
+            let length = bytes.len() as u64 + more;
+            let most = VALUE_BYTES_MAX as u64;
             let least = if length == COUNTED_MAX { "at least " } else { "" };
-            let (length, most) = (thousands(length), thousands(most));
+            let length = thousands(length);
+            let most = thousands(most);
             let why = format!("the value has {least}{length} bytes; at most {most} are allowed");
             Err(CommandFailure::failed(why))
         }

@@ -26,7 +26,8 @@ pub(super) const KEYS: &[&str] = &["key", "kind", ">revision", ">ttl", "content"
 
 pub(super) fn key(_: usize, row: &KvRow) -> Vec<String> {
     let ttl = row.ttl_ms.map_or_else(|| "-".to_owned(), left);
-    let (kind, revision) = (row.kind.to_string(), row.modified.to_string());
+    let kind = row.kind.to_string();
+    let revision = row.modified.to_string();
     vec![row.key.clone(), kind, revision, ttl, content(row)]
 }
 

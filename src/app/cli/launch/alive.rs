@@ -48,7 +48,8 @@ pub(in crate::app::cli) fn check() -> Result<(), CommandFailure> {
             // Another process may get this id later.
             let _ = fs::remove_file(file);
         } else if let Some(age) = age.filter(|age| *age > SILENCE_MAX) {
-            let (pid, seconds) = (pid.as_raw_pid(), age.as_secs());
+            let pid = pid.as_raw_pid();
+            let seconds = age.as_secs();
             return Err(CommandFailure::failed(format!(
                 "the bot hangs: process {pid} has been blocked for {seconds} s"
             )));

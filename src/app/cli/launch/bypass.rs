@@ -89,8 +89,11 @@ pub(in crate::app::cli) async fn guarded<T>(
 
 /// Waits for a sign that the bot goes past apolo. A bot that reaches the node by its own setting shows none.
 async fn sign_of_bypass(reports: &Path) -> &'static str {
-    let (mut began, discord) = (Instant::now(), OnceCell::new());
-    let (mut runtimes, mut has_local_peer, mut has_proxy) = (Vec::new(), false, false);
+    let mut began = Instant::now();
+    let discord = OnceCell::new();
+    let mut runtimes = Vec::new();
+    let mut has_local_peer = false;
+    let mut has_proxy = false;
     let mut earlier_sockets = [BTreeSet::new(), BTreeSet::new()];
     let lacks_scripts = |pid: &i32| !reports.join(format!("loaded/{pid}")).exists();
     // A cleaned folder proves nothing.

@@ -100,7 +100,8 @@ async fn accept(
             continue;
         };
         while connections.try_join_next().is_some() {}
-        let (addresses, choice) = (Arc::clone(&addresses), choice.clone());
+        let addresses = Arc::clone(&addresses);
+        let choice = choice.clone();
         connections.spawn(async move {
             if forward(&mut bot, &addresses, &choice).await.is_err() {
                 // discord.js repeats a request after a reset, but not after an orderly close.
@@ -181,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_node_is_left_only_for_one_that_answers() {
-        let (then, now) = (Instant::now(), Instant::now() + SILENCE_MAX);
+        let then = Instant::now();
+        let now = Instant::now() + SILENCE_MAX;
         let mut choice = NodeChoice { answered_at: vec![Some(then); 3], preferred: 0 };
         assert_eq!((choice.is_silent(0), choice.order(now)), (false, vec![0, 1, 2]));
 

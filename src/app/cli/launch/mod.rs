@@ -133,7 +133,8 @@ impl BotCommand {
     /// The process, not started yet. It ends with the thread that starts it, so don't use a blocking task.
     fn process_with(&self, flags: &[&str]) -> Command {
         self.scripts.restore();
-        let (folder, own) = (bot_folder(), Environment::of_process());
+        let folder = bot_folder();
+        let own = Environment::of_process();
         if !self.words.first().is_some_and(|program| scripts::is_runtime(program)) {
             scripts::hook_virtual_environments(folder, &own);
         }

@@ -51,7 +51,8 @@ pub(super) struct Scripts {
 impl Scripts {
     /// Writes the scripts to the first place that takes them, and keeps them there until the result is dropped.
     pub(super) fn install(own: &Environment) -> io::Result<Arc<Self>> {
-        let (files, mut hasher) = (files(own), DefaultHasher::new());
+        let files = files(own);
+        let mut hasher = DefaultHasher::new();
         files.hash(&mut hasher);
         let name = format!("apolo-scripts-{}-{:x}", geteuid().as_raw(), hasher.finish());
         let at = |folder: PathBuf| {
@@ -263,7 +264,8 @@ mod tests {
     #[test]
     fn a_folder_that_others_can_change_is_not_used() {
         let top = TempDir::new().unwrap();
-        let (folder, link) = (top.path().join("folder"), top.path().join("link"));
+        let folder = top.path().join("folder");
+        let link = top.path().join("link");
         at(&folder).write().unwrap();
 
         std::os::unix::fs::symlink(&folder, &link).unwrap();

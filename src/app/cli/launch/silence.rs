@@ -33,7 +33,8 @@ pub(super) async fn explain(bot: &BotCommand) -> Option<String> {
         has_asked: has("rest"),
         has_connected: has("gateway"),
     };
-    let (gateway, seconds) = (&bot.gateway, CONNECTS_WITHIN.as_secs());
+    let gateway = &bot.gateway;
+    let seconds = CONNECTS_WITHIN.as_secs();
     cause(signs)
         .map(|cause| format!("the bot has not connected to {gateway} in {seconds} s: {cause}"))
 }

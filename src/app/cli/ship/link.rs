@@ -178,8 +178,8 @@ impl Link {
         let (Some(input), Some(output), Some(errors)) = pipes else {
             unreachable!("all are piped")
         };
-        let ((lines, queue), (error, last_error)) =
-            (mpsc::channel(1), watch::channel(String::new()));
+        let (lines, queue) = mpsc::channel(1);
+        let (error, last_error) = watch::channel(String::new());
         let tasks = [tokio::spawn(write(input, queue)), tokio::spawn(note_errors(errors, error))];
         let reports = BufReader::new(output);
         Ok(Self { process, reports, lines, last_error, _tasks: tasks.map(AbortOnDropHandle::new) })

@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn two_folders_with_the_same_last_part_get_two_units() {
-        let (first, second) = (unit("/home/ada/my bot", &[]), unit("/srv/my bot/current", &[]));
+        let first = unit("/home/ada/my bot", &[]);
+        let second = unit("/srv/my bot/current", &[]);
         let installed = |_: &str| Some(first.text());
 
         assert_eq!(second.name(|_| None), "apolo-my-bot");

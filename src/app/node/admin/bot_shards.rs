@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn a_bot_shard_is_disconnected_as_soon_as_its_own_entry_node_says_so() {
         let process = Some(ProcessView { node: "a".to_owned(), ..ProcessView::default() });
-        let (status, backlog) = (BotShardStatus::Connected, BacklogView::default());
+        let status = BotShardStatus::Connected;
+        let backlog = BacklogView::default();
         let bot_shards =
             vec![BotShardRow { bot_shard: 0, status, process, backlog, figures: None }];
         let mut view =

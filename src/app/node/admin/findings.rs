@@ -80,7 +80,8 @@ pub(in crate::app::node) fn troubles(
 ) -> Vec<Trouble> {
     failed_at.retain(|id, _| state.failure_of(*id).is_some());
     let hosts = state.staying_hosts().filter_map(|(id, node)| {
-        let (name, failure) = (&node.name, state.failure_of(id));
+        let name = &node.name;
+        let failure = state.failure_of(id);
         let of_release = state.release_of(id).and_then(|release| of_release(state, id, release));
         let is_old =
             failure.is_some() && now - *failed_at.entry(id).or_insert(now) >= FAILURE_WARNS_FOR;

@@ -118,7 +118,8 @@ pub(super) fn publish_gateway(mut gateway: GatewayView) {
     gauge!("apolo_backlog_oldest_seconds").set(gateway.backlog.oldest_ms.map_or(0.0, seconds));
     gateway.abridge(BOT_SHARDS_LABELLED_MAX);
     for row in gateway.bot_shards {
-        let (label, backlog) = ([("bot_shard", row.bot_shard.to_string())], row.backlog);
+        let label = [("bot_shard", row.bot_shard.to_string())];
+        let backlog = row.backlog;
         gauge!("apolo_bot_shard_connected", &label).set(is(row.status.is_connected()));
         gauge!("apolo_bot_shard_backlog_events", &label).set(backlog.events as f64);
         gauge!("apolo_bot_shard_backlog_bytes", &label).set(backlog.bytes as f64);

@@ -42,7 +42,8 @@ pub(in crate::app::node) struct JobsApi {
 
 impl JobsApi {
     pub(in crate::app::node) fn new(jobs: &Jobs, kv: &Kv, raft: RaftHandle) -> Self {
-        let (jobs, kv) = (jobs.within(WITHIN), kv.within(WITHIN));
+        let jobs = jobs.within(WITHIN);
+        let kv = kv.within(WITHIN);
         Self { jobs, kv, raft, clock: LogicalClock::default() }
     }
 
@@ -96,7 +97,8 @@ impl JobsApi {
             JobsRequest::Unschedule { queue, name } => {
                 let done = self.jobs.queue(queue).unschedule(name).await;
                 let done = done.map_err(RequestError::for_http)?;
-                let (changed, unchanged) = (done.into(), (!done).into());
+                let changed = done.into();
+                let unchanged = (!done).into();
                 Ok(JobsAnswer::Changed(JobsChanged { changed, unchanged }))
             }
             JobsRequest::Schedules { local } => {
@@ -144,7 +146,8 @@ impl JobsApi {
 
     /// All queues, with the age of their oldest waiting jobs. This looks at every job.
     fn queues(&self, state: &State) -> QueuesView {
-        let (mut view, now_ms) = (counts(state), self.now_ms(state));
+        let mut view = counts(state);
+        let now_ms = self.now_ms(state);
         // The first job of a queue need not be the one that has waited for longest: it may have been tried before.
         let mut oldest: BTreeMap<&str, u64> = BTreeMap::new();
         for (_, job) in state.jobs().after(JobId(0)) {
@@ -161,7 +164,8 @@ impl JobsApi {
 
     /// Publishes the metrics of all queues.
     pub(in crate::app::node) fn publish(&self, state: &State) {
-        let (view, labels) = (self.queues(state), self.jobs.labels());
+        let view = self.queues(state);
+        let labels = self.jobs.labels();
         gauge!("apolo_jobs_bytes").set(view.bytes as f64);
         gauge!("apolo_jobs_limit_bytes").set(view.limit as f64);
         // Queues that are gone have no jobs.
@@ -242,7 +246,8 @@ impl JobsApi {
                 }
             }
             JobSelection::AllFailed(queue) => {
-                let (mut state, mut after) = (self.read(false).await?, JobId(0));
+                let mut state = self.read(false).await?;
+                let mut after = JobId(0);
                 loop {
                     let failed = state.jobs().after(after).filter(|(_, job)| {
                         *job.spec.queue == *queue && matches!(job.status, JobStatus::Failed { .. })
@@ -402,7 +407,8 @@ mod tests {
 
     #[test]
     fn time_goes_on_while_nothing_is_committed() {
-        let (clock, began) = (LogicalClock::default(), Instant::now());
+        let clock = LogicalClock::default();
+        let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
 
         let seen = [(70, 0), (70, 30), (90, 35), (90, 45)];

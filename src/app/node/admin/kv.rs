@@ -39,7 +39,9 @@ pub(in crate::app::node) fn open(
     member: &ClusterMember,
     stop: CancellationToken,
 ) -> (Kv, impl Future<Output = ()> + Send + use<>) {
-    let (raft, boot, clock) = (member.raft.clone(), member.boot, Clock::Boottime);
+    let raft = member.raft.clone();
+    let boot = member.boot;
+    let clock = Clock::Boottime;
     Kv::new(kv::Options { raft, boot, clock }, stop)
 }
 
@@ -49,12 +51,14 @@ pub(in crate::app::node) async fn kv(
     request: KvRequest,
 ) -> Result<KvAnswer, RequestError> {
     let KvRequest { namespace, ask } = request;
-    let (kv, name) = (kv.within(WITHIN), namespace);
+    let kv = kv.within(WITHIN);
+    let name = namespace;
     let at = |key: String| KeyPath::new(&*name, key);
     match ask {
         KvAsk::Get { key, local } => {
             let state = read(&kv, local).await?;
-            let (user, path) = (state.kv(), at(key));
+            let user = state.kv();
+            let path = at(key);
             Ok(KvAnswer::Row(user.get(&path).map(|entry| row(&state, &path, entry))))
         }
         KvAsk::List { prefix, after, most, local } => {
@@ -90,7 +94,9 @@ pub(super) fn page<R>(
     most: usize,
     bytes: impl Fn(&R) -> usize,
 ) -> KvPage<R> {
-    let (mut rows, mut page, mut sum) = (rows.peekable(), Vec::new(), 0);
+    let mut rows = rows.peekable();
+    let mut page = Vec::new();
+    let mut sum = 0;
     while page.len() < most.min(ROWS_MAX)
         && let Some(row) = rows.next_if(|row| page.is_empty() || sum + bytes(row) <= ROWS_BYTES_MAX)
     {
@@ -149,7 +155,9 @@ async fn watch(
         Some(from) => namespace.watch_from(prefix, from),
         None => namespace.watch(prefix),
     };
-    let (mut changes, mut bytes, last) = (Vec::new(), 0, Instant::now() + WATCH);
+    let mut changes = Vec::new();
+    let mut bytes = 0;
+    let last = Instant::now() + WATCH;
     let mut until = last;
     while changes.len() < ROWS_MAX
         && bytes < ROWS_BYTES_MAX

@@ -184,7 +184,8 @@ impl BotOutput {
     /// The lines after an id. An id that this node has not reached is from before its restart.
     pub(super) fn page(&self, after: u64, bot_shard: Option<u32>) -> LogPage {
         let kept = self.kept();
-        let (last_id, has_run_bot) = (kept.last_id, !kept.processes.is_empty());
+        let last_id = kept.last_id;
+        let has_run_bot = !kept.processes.is_empty();
         let is_wanted = |(id, line): &&(u64, LogLine)| {
             (*id > after || after > last_id)
                 && bot_shard.is_none_or(|wanted| wanted == line.bot_shard.unwrap_or(0))
@@ -197,7 +198,8 @@ impl BotOutput {
             }
         }
         drop(kept);
-        let (count, mut bytes) = (found.len(), 0);
+        let count = found.len();
+        let mut bytes = 0;
         let fitting = found.into_values().rev().take_while(|line| {
             bytes += serde_json::to_vec(line).map_or(0, |json| json.len() + 1);
             bytes <= PAGE_BYTES_MAX
@@ -235,7 +237,8 @@ impl KeptOutput {
 
 impl KeptProcess {
     fn add(&mut self, SavedLine { id, at_ms, number, text }: SavedLine) {
-        let (pid, bot_shard) = (self.pid, self.bot_shard);
+        let pid = self.pid;
+        let bot_shard = self.bot_shard;
         self.bytes += text.len();
         self.lines
             .push_back((id, LogLine { at_ms, bot_shard, pid, number, text, ..LogLine::default() }));
@@ -290,7 +293,9 @@ pub(super) async fn collect(view: &NodeView, state: Arc<State>, request: LogsReq
         asked.push(ask(view, *id, node, after(*id), request.bot_shard));
     }
     let pages = join_all(asked).await;
-    let (mut logs, mut cursor, mut has_run_bot) = (LogsView::default(), Vec::new(), false);
+    let mut logs = LogsView::default();
+    let mut cursor = Vec::new();
+    let mut has_run_bot = false;
     for ((id, NodeRecord { name, .. }), page) in state.nodes().iter().zip(pages) {
         let page = page.unwrap_or_else(|why| {
             logs.notes.push(format!("the output on {name} is missing: {why}"));

@@ -336,7 +336,8 @@ pub(in crate::app::node) fn serve(
     transport.register(
         Protocol::Neighbour,
         transport::answer(move |_, request: Bytes| {
-            let (answer, are_few) = (Arc::clone(&answer), heard.node_count() <= FEW_NODES);
+            let answer = Arc::clone(&answer);
+            let are_few = heard.node_count() <= FEW_NODES;
             async move {
                 let ask = serde_json::from_slice(&request).map_err(|_| StreamRefused::Failed)?;
                 let is_short =
@@ -400,7 +401,8 @@ mod tests {
     #[test]
     fn the_pages_hold_every_shard_once_and_end() {
         let shards = apolo_base::model::SHARDS_MAX;
-        let (mut seen, mut from) = (Vec::new(), ShardId(0));
+        let mut seen = Vec::new();
+        let mut from = ShardId(0);
         loop {
             let page = page(own_status(shards), from);
             seen.extend(page.rows.iter().map(|row| row.shard.0));

@@ -43,7 +43,8 @@ impl StartupStatus {
         core: watch::Receiver<Option<NodeCore>>,
         clocks: NodeClocks,
     ) -> Self {
-        let (timeline, started) = (Timeline::new(UnixMillis::now()), Instant::now());
+        let timeline = Timeline::new(UnixMillis::now());
+        let started = Instant::now();
         Self {
             name: config.name.clone(),
             metrics,
@@ -189,7 +190,8 @@ impl NodeCore {
     }
 
     pub(super) fn leader_name(&self) -> Option<String> {
-        let (leader, states) = (self.leader()?, self.raft.states());
+        let leader = self.leader()?;
+        let states = self.raft.states();
         let state = states.borrow();
         let known = state.nodes().get(&leader);
         Some(known.map_or_else(|| leader.to_string(), |node| node.name.clone()))

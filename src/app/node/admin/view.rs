@@ -202,7 +202,8 @@ impl NodeView {
 
     /// What other nodes are told about this one.
     pub(super) fn own_status(&self) -> OwnStatus {
-        let (state, now) = (self.state(), Instant::now());
+        let state = self.state();
+        let now = Instant::now();
         let row = |seen: ShardNow| {
             let shard = state.shards().get(&seen.shard)?;
             Some(row(&state, seen.shard, shard, Some(&seen), self.learns_intents, now))
@@ -274,7 +275,8 @@ impl Operations for NodeView {
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
         if let ChangeRequest::Respawn { shard } | ChangeRequest::NewSession { shard } = change {
             let is_new = matches!(change, ChangeRequest::NewSession { .. });
-            let (state, registry) = (self.state(), &self.registry);
+            let state = self.state();
+            let registry = &self.registry;
             return changes::respawn(state, self.me, registry, &self.peer_status, shard, is_new)
                 .boxed();
         }

@@ -78,7 +78,8 @@ impl History {
     }
 
     async fn keep_events(&self, stop: &CancellationToken) {
-        let (mut last, mut seen) = (self.timeline.last(), self.timeline.first_id());
+        let mut last = self.timeline.last();
+        let mut seen = self.timeline.first_id();
         let is_notable =
             |seen| self.timeline.since(seen).iter().any(|entry| entry.kind.is_notable());
         while !stop.is_cancelled() {

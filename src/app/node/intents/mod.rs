@@ -64,7 +64,8 @@ impl LearnedIntents {
             Situation::of(state, me, &connections.extra_intents(), is_total_set)
         };
         let learner = IntentLearner::new(&observe(&admin.resharder.state()));
-        let (may_start, verdict) = (CancellationToken::new(), watch::Sender::default());
+        let may_start = CancellationToken::new();
+        let verdict = watch::Sender::default();
         if learner.may_start() {
             may_start.cancel();
         } else {
@@ -85,16 +86,18 @@ async fn run(
     may_start: CancellationToken,
     verdict: watch::Sender<IntentVerdict>,
 ) {
-    let (beat, mut changes) =
-        (admin.resharder.raft().beat(), admin.resharder.raft().cluster_states());
+    let beat = admin.resharder.raft().beat();
+    let mut changes = admin.resharder.raft().cluster_states();
     let mut logged = None;
     changes.mark_changed();
     loop {
         if timeout_at(beat.next(IDLE_CHECK_EVERY), changes.changed()).await.is_ok() {
             beat.tick(CHECK_EVERY).await;
         }
-        let (state, now) = (admin.resharder.state(), Instant::now());
-        let (situation, config) = (observe(&state), state.cluster_config());
+        let state = admin.resharder.state();
+        let now = Instant::now();
+        let situation = observe(&state);
+        let config = state.cluster_config();
         drop(state);
         let step = learner.decide(&situation, now);
         verdict.send_replace(learner.verdict(&situation, now));

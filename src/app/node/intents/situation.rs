@@ -69,7 +69,8 @@ pub(super) enum SetFate {
 impl Situation {
     /// `extra` has the intents of this node's extra clients.
     pub(super) fn of(state: &State, me: NodeId, extra: &[u64], is_total_set: bool) -> Self {
-        let (claims, resharding) = (state.claims(), state.resharding());
+        let claims = state.claims();
+        let resharding = state.resharding();
         let connected = || claims.granted().filter(|claim| claim.status == ClaimStatus::Connected);
         let processes = || {
             let waiting =

@@ -38,7 +38,8 @@ impl ClusterTime {
 
 impl ClusterClock for ClusterTime {
     fn now(&self) -> Option<UnixMillis> {
-        let (now, moment) = (UnixMillis::now(), Clock::Boottime.now());
+        let now = UnixMillis::now();
+        let moment = Clock::Boottime.now();
         let is_known = {
             let mut own = self.own.lock().unpoisoned();
             own.is_known(now, moment)

@@ -39,7 +39,8 @@ impl DirectoryWatch {
         let Some(lock) = &self.lock else { return pending().await };
         loop {
             sleep(EVERY).await;
-            let (lock, path) = (Arc::clone(lock), self.path.join(LOCK));
+            let lock = Arc::clone(lock);
+            let path = self.path.join(LOCK);
             if spawn_blocking(move || is_lost(&lock, &path)).await.unwrap_or(false) {
                 let source = io::Error::other(
                     "it was removed or replaced while the node ran; start the node again, and keep --data-dir away from `git clean` and `rsync --delete`",

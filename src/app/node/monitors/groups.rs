@@ -46,7 +46,9 @@ pub(in crate::app::node) fn ask(
     heard: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let (me, states, leadership) = (member.me, member.raft.states(), member.raft.leadership());
+    let me = member.me;
+    let states = member.raft.states();
+    let leadership = member.raft.leadership();
     let peers = PeerStatus::new(me, member.transport.clone());
     let beat = member.raft.beat().clone();
     let asking = async move {

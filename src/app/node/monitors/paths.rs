@@ -62,7 +62,8 @@ impl PathMonitor {
 
     async fn look(&self) -> ! {
         let mut links = LinkWatch::new(self.profile);
-        let (mut received, mut told) = (Received::new(), Told::new());
+        let mut received = Received::new();
+        let mut told = Told::new();
         let mut losses = UrgentLosses::default();
         loop {
             tokio::select! {
@@ -111,7 +112,8 @@ impl PathMonitor {
                 .map(|(id, _)| *id)
                 .collect()
         };
-        let (lost, confirmed) = (with(Reach::Lost), with(Reach::Confirmed));
+        let lost = with(Reach::Lost);
+        let confirmed = with(Reach::Confirmed);
         let (urgent, witnesses) = losses.observe(&self.paths.gateway_details(), Instant::now());
         if !urgent.is_empty() && !witnesses.contains(&self.raft.id()) {
             self.paths.gateway.doubt();
@@ -138,7 +140,9 @@ impl PathMonitor {
     /// Dropped packets look like a quiet bot, so silence is a reason to probe. A single node could not act on the
     /// result, and probes only to explain why a shard fails to connect.
     fn watch_shards(&self, before: &Received, has_peers: bool) -> Received {
-        let (mut now, mut is_wanted, mut alarm) = (Received::new(), false, None);
+        let mut now = Received::new();
+        let mut is_wanted = false;
+        let mut alarm = None;
         let mut is_connected = false;
         for (id, shard) in self.registry.running() {
             let phase = shard.status.borrow().phase;
@@ -178,7 +182,8 @@ fn tell(before: &Told, problems: &[PathProblem]) -> Told {
         now.insert(key);
     }
     for key @ (kind, from, to) in before.symmetric_difference(&now) {
-        let (kind, lasts) = (kind.as_str(), now.contains(key));
+        let kind = kind.as_str();
+        let lasts = now.contains(key);
         metrics::gauge!("apolo_path_problem", "kind" => kind, "from" => from.clone(), "to" => to.clone())
             .set(f64::from(lasts));
         if !lasts {

@@ -45,7 +45,8 @@ fn observe(narrator: &mut Narrator, states: &mut watch::Receiver<Arc<State>>) ->
 
 /// Logs an event. Only the leader does so, because otherwise log collectors would store it once for each node.
 fn log(fact: &Fact) {
-    let (kind, text) = (fact.kind.as_str(), fact.text());
+    let kind = fact.kind.as_str();
+    let text = fact.text();
     if fact.kind.is_grave() {
         warn!(kind, "{text}");
     } else {

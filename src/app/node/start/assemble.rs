@@ -118,6 +118,12 @@ struct AdminHandles {
     leave: Arc<Notify>,
 }
 
+impl AdminHandles {
+    fn new(server: AdminServer) -> Self {
+        Self { server, draining: CancellationToken::new(), leave: Arc::default() }
+    }
+}
+
 impl Parts {
     pub(in crate::app::node) async fn assemble(
         self,
@@ -135,7 +141,8 @@ impl Parts {
         let transport = Some(member.transport.clone());
         let voter = Voter::start(raft.clone(), member.boot, member.lease.clone(), transport);
         let (control, handles) = LeaderLoop::new(&voter, options);
-        let (heard_groups, heard_reach) = (control.groups(), control.reach());
+        let heard_groups = control.groups();
+        let heard_reach = control.reach();
         let control = self.threads.spawn(control.run(stop.rest.clone()));
         // 2. Wait until shards can connect to Discord.
         let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
@@ -147,7 +154,7 @@ impl Parts {
         };
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
         let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
-        let (token, discord_rest) = (discord.token(), Arc::clone(&discord.rest));
+        let token = discord.token();
         let gateway_url = gateway.url.clone();
         let access = DiscordAccess { gateway, permits: permits.clone(), token: token.clone() };
         // 3. Start what the shards use, and build their agent.
@@ -156,11 +163,7 @@ impl Parts {
         let links = self.start_bot_links(&member, &services, &stop.rest);
         let agent = self.agent(&member, access, voter, handles.reports, &services, &links);
         // 4. Open the node to operators and bots.
-        let admin = AdminHandles {
-            server: handles.admin,
-            draining: CancellationToken::new(),
-            leave: Arc::default(),
-        };
+        let admin = AdminHandles::new(handles.admin);
         let view = self.view(&member, &discord, &services, admin.clone(), &links);
         self.show(view, &member, &stop.rest);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
@@ -170,7 +173,9 @@ impl Parts {
             groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
         let tasks = join(committing, group_reports).map(drop);
         let upkeep = self.start_background_tasks(&member, tasks, &stop.rest);
-        let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
+        let pod = self.pod();
+        let discord_rest = Arc::clone(&discord.rest);
+        let watching = discord.watch(raft, stop.rest.clone());
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
             #[cfg(feature = "simulation")]
@@ -359,7 +364,8 @@ impl Parts {
         committing: impl Future<Output = ()> + Send + 'static,
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
-        let (raft, stop) = (member.raft.clone(), || stop.clone());
+        let raft = member.raft.clone();
+        let stop = || stop.clone();
         let timeline = story::record_timeline(
             raft.clone(),
             self.startup_status.told(),
@@ -388,14 +394,16 @@ impl Parts {
         if !self.config.runs_bot {
             control::decline_bot_copies(&member.raft, member.boot, stop);
         }
-        let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
+        let registry = view.registry.clone();
+        let gateway = view.gateway.clone();
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.
         let shown = Arc::downgrade(&self.startup_status);
         let own_status = move || {
             shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
         };
-        let (groups, output) = (self.own_groups(), self.endpoints.output.clone());
+        let groups = self.own_groups();
+        let output = self.endpoints.output.clone();
         peer_status::serve(
             &member.transport,
             registry,
@@ -486,7 +494,8 @@ async fn upkeep(metrics: Option<Metrics>, directory: PathBuf, stop: Cancellation
         metrics.fold();
         // Not awaited, because the disk may hang.
         if measuring.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (directory, size) = (directory.clone(), metrics::gauge!("apolo_store_bytes"));
+            let directory = directory.clone();
+            let size = metrics::gauge!("apolo_store_bytes");
             measuring = Some(spawn_blocking(move || size.set(bytes_in(&directory) as f64)));
         }
     }

@@ -293,8 +293,8 @@ mod tests {
                     };
                     self.last[node] = Some((self.now, sighting));
                     self.plan(sighting.look_after(), Event::Look(node));
-                    let (replaces, granted) =
-                        (sighting.replaces(&self.ledger), self.ledger.granted());
+                    let replaces = sighting.replaces(&self.ledger);
+                    let granted = self.ledger.granted();
                     self.plan(self.travel, Event::Commit { sighting, replaces, granted });
                 }
                 Event::Commit { sighting, replaces, granted } => {
@@ -306,7 +306,8 @@ mod tests {
                 }
                 Event::Ask(shards) => {
                     for shard in (0..shards).map(ShardId) {
-                        let (epoch, purpose) = (Epoch::default(), IdentifyPurpose::Start);
+                        let epoch = Epoch::default();
+                        let purpose = IdentifyPurpose::Start;
                         self.limiter.ask(WaitingShard { shard, epoch, purpose });
                     }
                 }

@@ -224,7 +224,8 @@ pub(super) fn check_budget(
         return Ok(());
     }
     let minutes = resets_at.since(now).as_secs().div_ceil(60);
-    let (hours, minutes) = (minutes / 60, minutes % 60);
+    let hours = minutes / 60;
+    let minutes = minutes % 60;
     Err(ClusterConfigError::Unaffordable { needed, total, remaining, reserve, hours, minutes })
 }
 
@@ -329,7 +330,8 @@ mod tests {
 
     #[test]
     fn the_configuration_may_change_until_a_shard_has_had_a_session() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let mut index = 0;
         let mut state = State::default();
         let mut apply = |state: &mut State, command| {

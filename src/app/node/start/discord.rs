@@ -428,7 +428,8 @@ fn check_identify_budget(
     raft: &RaftHandle,
     cluster_config: ClusterConfig,
 ) -> Result<(), ClusterConfigError> {
-    let (state, identifies) = (state(raft), cluster_config.total.get());
+    let state = state(raft);
+    let identifies = cluster_config.total.get();
     check_budget(&state, identifies)?;
     let buckets = state.ledger().limits().map_or(1, |limits| limits.max_concurrency);
     let seconds = identify_time(identifies, buckets).as_secs();

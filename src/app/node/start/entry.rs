@@ -109,7 +109,8 @@ impl NodeEntry {
         &self,
         join: Option<ClusterId>,
     ) -> Result<OpenStore<Arc<dyn Backend>>, NodeError> {
-        let (host, directory) = (Arc::clone(&self.host), self.config.data_dir.clone());
+        let host = Arc::clone(&self.host);
+        let directory = self.config.data_dir.clone();
         let options = store::StoreOptions { join, ..store::StoreOptions::default() };
         let opened = spawn_blocking(move || host.open_store(&directory, &options)).await;
         Ok(opened.expect("opening a store does not panic")?)
@@ -172,7 +173,8 @@ impl NodeEntry {
             }
         };
         let Some(standing) = standing else { return Ok((settled, Proof::Authority(authority))) };
-        let (node, boot) = (settled.identity.node, settled.identity.boot);
+        let node = settled.identity.node;
+        let boot = settled.identity.boot;
         match self
             .seek_cluster(&authority, node, boot, Arc::clone(&settled.store), standing)
             .await?
@@ -272,7 +274,8 @@ impl NodeEntry {
     /// Starts Raft and everything around it. Returns once the cluster knows that this node runs.
     async fn start(&self, settled: OpenedNode, proof: Proof) -> Result<ClusterMember, NodeError> {
         let OpenedNode { store, identity, recovered, cluster, promise, founder, mut met } = settled;
-        let (me, boot) = (identity.node, identity.boot);
+        let me = identity.node;
+        let boot = identity.boot;
         let empty = recovered.is_empty();
         let credentials = proof.credentials(&CertificateIdentity::server(cluster, me))?;
         let standings = Arc::new(LogStandings::new(&recovered, self.config.format_max));
@@ -303,7 +306,8 @@ impl NodeEntry {
         let NodeCore { ticks, space, .. } =
             self.observe(&raft, &transport, &lease, &mut tasks, &stop);
         let data_dir = self.config.data_dir.clone();
-        let (own, peers) = (Arc::clone(&credentials), transport.clone());
+        let own = Arc::clone(&credentials);
+        let peers = transport.clone();
         let renewal =
             proof.look_after(own, peers, (data_dir.clone(), self.candidates.clone()), stop.clone());
         tasks.push(tokio::spawn(vital("the renewal of the certificate", renewal)));
@@ -342,7 +346,8 @@ impl NodeEntry {
         tasks: &mut Vec<JoinHandle<()>>,
         stop: &CancellationToken,
     ) -> NodeCore {
-        let (ticks, (seen, space)) = (Ticks::new(), watch::channel(None));
+        let ticks = Ticks::new();
+        let (seen, space) = watch::channel(None);
         let turns = ticks.clone().watch(raft.clone(), stop.clone());
         let disk = space::watch(self.config.data_dir.clone(), seen, stop.clone());
         let clocks = self.clocks.clone().watch(raft.states(), transport.clone(), stop.clone());

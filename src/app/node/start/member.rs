@@ -63,7 +63,8 @@ impl ClusterMember {
         forms: bool,
         promise: Option<Promise>,
     ) -> Result<(), NodeError> {
-        let (raft, cluster) = (&self.raft, self.cluster);
+        let raft = &self.raft;
+        let cluster = self.cluster;
         // 1. The founder initialises the cluster.
         if forms && !raft.is_formed().await? {
             let voters = promise.into_iter().flat_map(|promise| promise.members.into_keys());
@@ -90,7 +91,8 @@ impl ClusterMember {
         }
         // The node is a member, so an earlier attempt to leave no longer matters.
         self.withdraw_departure();
-        let (node, boot) = (self.me, self.boot);
+        let node = self.me;
+        let boot = self.boot;
         info!(%cluster, %node, %boot, data_dir = %entry.config.data_dir.display(), "the node is a member");
         Ok(())
     }
@@ -105,7 +107,9 @@ impl ClusterMember {
 
     /// Commits the node's start. Tries again until a leader accepts it.
     async fn commit_start(&self, config: &Config, cluster: ClusterId) -> Result<(), NodeError> {
-        let (node, boot, name) = (self.me, self.boot, config.name.clone());
+        let node = self.me;
+        let boot = self.boot;
+        let name = config.name.clone();
         loop {
             let formed = commit(&self.raft, Command::Form { cluster }).await;
             let started = match formed {
@@ -148,7 +152,9 @@ impl ClusterMember {
 
     /// Stops the member and quarantines its data directory. Returns the error for the operator.
     pub(in crate::app::node) async fn set_aside(self, reason: String) -> NodeError {
-        let (cluster, node, directory) = (self.cluster, self.me, self.data_dir.clone());
+        let cluster = self.cluster;
+        let node = self.me;
+        let directory = self.data_dir.clone();
         self.leave().await;
         match store::set_aside(&directory, cluster, node, reason.clone()) {
             Ok(moved) => {
@@ -224,7 +230,9 @@ impl ClusterMember {
     }
 
     fn departure(&self, returns: bool) -> store::DepartureMarker {
-        let (cluster, node, at) = (Some(self.cluster), Some(self.me), UnixMillis::now());
+        let cluster = Some(self.cluster);
+        let node = Some(self.me);
+        let at = UnixMillis::now();
         store::DepartureMarker { cluster, node, at, returns }
     }
 
@@ -294,7 +302,8 @@ pub(in crate::app::node) fn without_leader(raft: &RaftHandle) -> Waiting {
 /// This can't be derived from the leader, because openraft names the last one until there is another. A node that never
 /// had a lease is still starting, and reports itself what it waits for.
 pub(super) async fn watch_lease(lease: OwnLease, raft: RaftHandle, stop: CancellationToken) {
-    let (mut since, mut told) = (None, false);
+    let mut since = None;
+    let mut told = false;
     let mut begun = lease.begun();
     tokio::select! {
         () = stop.cancelled() => return,

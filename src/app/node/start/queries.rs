@@ -37,7 +37,8 @@ impl Queries {
         let options = || ipc_options(member, registry, Handlers::default());
         let clock = parts.endpoints.rest.interactions.clock().clone();
         // Weak, because the paths keep the node's port open.
-        let (shards, paths) = (registry.clone(), Arc::downgrade(&parts.endpoints.rest.paths));
+        let shards = registry.clone();
+        let paths = Arc::downgrade(&parts.endpoints.rest.paths);
         let copies = move |shard| {
             let is_cut_off =
                 paths.upgrade().is_some_and(|paths| paths.get().is_some_and(has_lost_gateway));

@@ -22,14 +22,16 @@ pub(super) fn start(
     renews_sessions: bool,
     stop: &CancellationToken,
 ) -> ReshardAdmin {
-    let (copies, space) = (Guilds::folder_in(&parts.config.data_dir), member.space.clone());
+    let copies = Guilds::folder_in(&parts.config.data_dir);
+    let space = member.space.clone();
     let facts = Arc::new(move || NodeFacts {
         free_bytes: space.borrow().map(|space| space.free_bytes),
         copy_bytes: bytes_in(&copies),
         renews_sessions,
         ..NodeFacts::default()
     });
-    let (raft, transport) = (member.raft.clone(), member.transport.clone());
+    let raft = member.raft.clone();
+    let transport = member.transport.clone();
     let resharder =
         Resharder::new(raft, transport, registry.clone(), facts, Arc::new(objection(parts)));
     let admin = ReshardAdmin::new(resharder.clone(), parts.config.takes_bots_intents);
@@ -43,7 +45,8 @@ pub(super) fn start(
 
 /// Only the cluster's gateway hides the real shards from a program.
 fn objection(parts: &Parts) -> impl Fn() -> Option<&'static str> + Send + Sync + use<> {
-    let (is_on, is_fixed) = (parts.config.auto_reshard, parts.config.total_shards.is_some());
+    let is_on = parts.config.auto_reshard;
+    let is_fixed = parts.config.total_shards.is_some();
     let consumers = parts.consumers.clone();
     move || match &consumers {
         _ if !is_on => Some("was started with --auto-reshard off"),

@@ -39,8 +39,10 @@ pub(in crate::app::node) async fn start(
     let discord = DiscordApi::new(rest, &config, reshard);
 
     // 2. Serve HTTP, which shows from now on what the node waits for.
-    let (waiting, core) = (watch::Sender::new(Some(Waiting::Opening)), watch::Sender::new(None));
-    let (waits, clocks) = (waiting.subscribe(), NodeClocks::new(config.name.clone()));
+    let waiting = watch::Sender::new(Some(Waiting::Opening));
+    let core = watch::Sender::new(None);
+    let waits = waiting.subscribe();
+    let clocks = NodeClocks::new(config.name.clone());
     let startup_status = Arc::new(StartupStatus::new(
         &config,
         metrics.clone(),
@@ -56,10 +58,13 @@ pub(in crate::app::node) async fn start(
     let stop = CancellationToken::new();
     let _stopped_if_dropped = stop.clone().drop_guard();
     let threads = Threads::start(host.as_ref()).map_err(NodeError::Threads)?;
-    let (told, vital, own) = (waiting.clone(), threads.vital_tasks(), config.clone());
+    let told = waiting.clone();
+    let vital = threads.vital_tasks();
+    let own = config.clone();
     let opened = watch::Sender::new(false);
     let history = host.saves_history().then(|| {
-        let (output, failure) = (endpoints.output.clone(), startup_status.history_failure.clone());
+        let output = endpoints.output.clone();
+        let failure = startup_status.history_failure.clone();
         History::new(&config.data_dir, startup_status.told(), output, failure)
     });
     let entry =
@@ -128,7 +133,8 @@ async fn become_member(
     http: &HttpServer,
     history: Option<&History>,
 ) -> Result<ClusterMember, NodeError> {
-    let (mut is_open, directory) = (entry.opened.subscribe(), entry.config.data_dir.clone());
+    let mut is_open = entry.opened.subscribe();
+    let directory = entry.config.data_dir.clone();
     // Once this process owns the data directory, `apolo status` can connect to the socket in it.
     let socket = async {
         match is_open.wait_for(|open| *open).await.map(drop) {

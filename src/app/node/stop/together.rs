@@ -18,7 +18,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Waits until no connected node is stopping its shards any more, or the quorum is gone anyway.
 pub(super) async fn wait_for_others(ClusterMember { raft, transport, .. }: &ClusterMember) {
     let is_needed = || {
-        let (peers, states) = (transport.connected(), raft.states());
+        let peers = transport.connected();
+        let states = raft.states();
         raft.reaches_quorum()
             && peers.iter().any(|peer| is_stopping_shards(&states.borrow(), peer.node))
     };

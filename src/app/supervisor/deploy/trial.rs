@@ -176,7 +176,8 @@ async fn goes_on(new: &mut StartedProcess, earlier: &[ShardSession]) -> Result<b
 pub(in crate::app::supervisor) async fn pass_trial(
     new: &mut StartedProcess,
 ) -> Result<(), DeployError> {
-    let (was_ready, reports) = (new.claims.is_ready(), Reports::of(Some(&*new)));
+    let was_ready = new.claims.is_ready();
+    let reports = Reports::of(Some(&*new));
     if was_ready {
         new.ready_after.get_or_insert_with(|| new.started_at.elapsed());
     }

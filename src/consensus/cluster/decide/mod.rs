@@ -160,7 +160,8 @@ pub fn decide(standing: &FormationStanding, view: &PeersView<'_>) -> Decision {
             Decision::Follow(promise.clone())
         }
         FormationStanding::Promised(promise) => {
-            let (cluster, found) = (promise.cluster, clusters(view));
+            let cluster = promise.cluster;
+            let found = clusters(view);
             match found.keys().find(|found| **found != cluster) {
                 Some(found) => Decision::Wait(Waiting::OtherCluster { cluster, found: *found }),
                 None if found.contains_key(&cluster) => {
@@ -245,7 +246,8 @@ fn clusters(view: &PeersView<'_>) -> BTreeMap<ClusterId, String> {
 
 /// Lists the members that answer before those that they have reported.
 fn join(view: &PeersView<'_>, wanted: ClusterId) -> Decision {
-    let (mut first, mut told) = (BTreeMap::new(), BTreeMap::new());
+    let mut first = BTreeMap::new();
+    let mut told = BTreeMap::new();
     for (address, answer) in view.answers() {
         if let PeerAnswer::Member { node, cluster, peers, .. } = answer
             && *cluster == wanted
@@ -266,13 +268,16 @@ fn unanimous(
     promised: Option<(ClusterId, NodeId)>,
 ) -> Result<BTreeMap<NodeId, String>, Waiting> {
     nobody_objects(view, promised)?;
-    let (answering, known, expect) = (view.answering(), view.known(), view.expect);
+    let answering = view.answering();
+    let known = view.known();
+    let expect = view.expect;
     let names = |of: &BTreeMap<NodeId, String>| of.values().cloned().collect();
     if known.len() > expect {
         return Err(Waiting::Many { seen: names(&known), expect });
     }
     if !view.silent.is_empty() || !view.unresolved.is_empty() {
-        let (addresses, unresolved) = (view.silent.clone(), view.unresolved.to_vec());
+        let addresses = view.silent.clone();
+        let unresolved = view.unresolved.to_vec();
         return Err(Waiting::Silent { addresses, unresolved, seen: answering.len(), expect });
     }
     let callers = view.callers.iter().filter(|(node, _)| !answering.contains_key(node));
@@ -312,7 +317,9 @@ fn nobody_objects(
             PeerAnswer::Promised { cluster, founder, .. }
                 if promised == Some((*cluster, *founder)) => {}
             PeerAnswer::Promised { cluster, founder, name, .. } => {
-                let (cluster, founder, name) = (*cluster, *founder, name.clone());
+                let cluster = *cluster;
+                let founder = *founder;
+                let name = name.clone();
                 return Err(Waiting::BeingFormed { cluster, name, founder });
             }
             PeerAnswer::Lost { name, cluster, .. } => {
@@ -341,7 +348,9 @@ fn all_see(view: &PeersView<'_>, members: &BTreeMap<NodeId, String>) -> Result<(
         if let PeerAnswer::Empty { expect, .. } = answer
             && u64::try_from(view.expect) != Ok(*expect)
         {
-            let (name, theirs, expect) = (name.clone(), *expect, view.expect);
+            let name = name.clone();
+            let theirs = *expect;
+            let expect = view.expect;
             return Err(Waiting::OtherExpect { name, theirs, expect });
         }
         if !sees.iter().eq(members.keys()) {

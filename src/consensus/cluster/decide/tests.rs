@@ -28,7 +28,8 @@ pub(super) fn member(node: u64, cluster: ClusterId) -> PeerAnswer {
 }
 
 pub(super) fn promised(node: u64, cluster: ClusterId, founder: u64, sees: &[u64]) -> PeerAnswer {
-    let (name, founder) = (format!("n{node}"), NodeId(founder));
+    let name = format!("n{node}");
+    let founder = NodeId(founder);
     PeerAnswer::Promised { node: NodeId(node), name, cluster, founder, sees: set(sees) }
 }
 

@@ -52,7 +52,8 @@ enum Step {
 
 impl World {
     fn view<T>(&self, node: u64, judge: impl FnOnce(&FormationStanding, &PeersView<'_>) -> T) -> T {
-        let (of, name) = (&self.nodes[&node], format!("n{node}"));
+        let of = &self.nodes[&node];
+        let name = format!("n{node}");
         let view = PeersView {
             me: NodeId(node),
             name: &name,
@@ -100,7 +101,8 @@ impl World {
     }
 
     fn look(&mut self, node: u64, deaf: u8, mute: u8) {
-        let (mut known, mut silent) = (BTreeMap::new(), BTreeSet::new());
+        let mut known = BTreeMap::new();
+        let mut silent = BTreeSet::new();
         let report = answered_at(&self.nodes[&node].known);
         for other in self.nodes[&node].lists.clone() {
             let bit = 1 << (other % 8);
@@ -183,9 +185,12 @@ fn step() -> impl Strategy<Value = Step> {
 fn world(expect: usize, lists: &[BTreeSet<u64>]) -> World {
     let nodes = (1..).zip(lists).map(|(node, lists)| {
         let lists = lists.clone();
-        let (standing, looked) = (FormationStanding::Empty, false);
-        let (known, silent) = (BTreeMap::new(), BTreeSet::new());
-        let (callers, kept) = (BTreeMap::new(), BTreeSet::new());
+        let standing = FormationStanding::Empty;
+        let looked = false;
+        let known = BTreeMap::new();
+        let silent = BTreeSet::new();
+        let callers = BTreeMap::new();
+        let kept = BTreeSet::new();
         (
             node,
             Node {

@@ -148,7 +148,8 @@ impl HostMemory {
         if state.bot_stop().is_stopped() {
             return self.copies.clear();
         }
-        let (copies, deploying) = (state.copies(), state.copies().deploying());
+        let copies = state.copies();
+        let deploying = state.copies().deploying();
         self.copies.retain(|id, _| copies.placed.contains_key(id));
         self.well_at.retain(|id, _| copies.placed.contains_key(id));
         self.histories.retain(|shard, _| shard.map(|shard| shard.total) == copies.bot_shards);
@@ -162,7 +163,8 @@ impl HostMemory {
             .rfind(|(_, copy)| copy.reason == StartReason::Trial && !state.has_passed(copy.node))
             .map(|(id, _)| *id);
         for (&id, copy) in &copies.placed {
-            let (offer, place) = (state.offer_of(copy.node), (copy.node, copy.bot_shard));
+            let offer = state.offer_of(copy.node);
+            let place = (copy.node, copy.bot_shard);
             let index = copy.bot_shard.map(|bot_shard| bot_shard.index);
             let is_replaced = self.news.replacing.contains(&index);
             let is_deployed = deploying == Some(id) || is_replaced;

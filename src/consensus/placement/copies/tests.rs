@@ -32,7 +32,8 @@ impl Rig {
     pub(super) fn plan(&mut self) -> Vec<u64> {
         for _ in 0..20 {
             self.memory.observe(&self.hosts.0, self.hosts.0.nodes().keys().copied(), self.now);
-            let (steps, copies) = (plan_copies(&self.hosts.0, &self.memory), self.hosts.0.copies());
+            let steps = plan_copies(&self.hosts.0, &self.memory);
+            let copies = self.hosts.0.copies();
             if steps.is_empty() {
                 return copies
                     .placed
@@ -75,7 +76,8 @@ impl Rig {
 
     pub(super) fn settle(&mut self) -> Vec<u64> {
         for _ in 0..30 {
-            let (nodes, applied) = (self.plan(), self.hosts.0.applied());
+            let nodes = self.plan();
+            let applied = self.hosts.0.applied();
             self.obey();
             if self.hosts.0.applied() == applied {
                 return nodes;
@@ -121,7 +123,8 @@ impl Rig {
     /// The newest copy takes the claim, and its host ends it. The claim outlasts it.
     fn fail_trial(&mut self) {
         let (id, copy) = self.hosts.0.copies().placed.last_key_value().unwrap();
-        let (id, node) = (*id, copy.node);
+        let id = *id;
+        let node = copy.node;
         self.hosts
             .apply(Command::Claims(ClaimCommand::Unpause(TakeoverPause::Fallback(BotShard::ONLY))));
         self.take_claim(node, BotShard::ONLY);
@@ -154,7 +157,8 @@ fn kept_copy(stops_first: bool) -> Rig {
 fn a_copy_that_must_not_move_waits_through_a_failure_a_stop_a_loss_and_a_slow_restart() {
     for stops_first in [false, true] {
         let mut rig = kept_copy(stops_first);
-        let (node, boot) = (NodeId(1), rig.hosts.0.nodes()[&NodeId(1)].boot);
+        let node = NodeId(1);
+        let boot = rig.hosts.0.nodes()[&NodeId(1)].boot;
         let copies = rig.hosts.0.copies().placed.keys().copied().collect::<Vec<_>>();
 
         rig.fail_on(1);
@@ -282,7 +286,8 @@ fn with_stop_first_a_successor_waits_for_the_end_of_the_drained_copy() {
 #[test]
 fn with_stop_first_a_drained_copy_ends_only_after_its_node_has_handed_off_its_shards() {
     let mut rig = Rig::new(0, true);
-    let (shard, total) = (ShardId(0), ShardTotal::ONE);
+    let shard = ShardId(0);
+    let total = ShardTotal::ONE;
     let config = ClusterConfig { application: ApplicationId(1), total, intents: 0 };
     rig.hosts.apply(Command::FixClusterConfig(config));
     rig.hosts.apply(Command::Assign(vec![ShardMove { shard, from: None, to: NodeId(1) }]));

@@ -19,7 +19,8 @@ fn running() -> World {
 
 #[test]
 fn a_node_without_discord_hands_off_its_shards_and_gets_none_back() {
-    let (mut world, seen) = (running(), seen(&[2], &[1, 3]));
+    let mut world = running();
+    let seen = seen(&[2], &[1, 3]);
 
     world.hand_off(&handoffs(&world.state, &seen));
 

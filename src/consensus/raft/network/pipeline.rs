@@ -130,12 +130,14 @@ impl Pipeline<'_> {
     /// When a stream ends without an answer, openraft may take up an earlier plan, whose entries are purged by now. It
     /// would send empty requests for ever, unless one of them fails.
     fn is_outdated(&self, request: &AppendEntriesRequest<Types>) -> bool {
-        let (log, next) = (self.peer.network.log.upgrade(), request.prev_log_id.next_index());
+        let log = self.peer.network.log.upgrade();
+        let next = request.prev_log_id.next_index();
         log.is_some_and(|log| log.lock().unpoisoned().is_purged(next))
     }
 
     async fn write(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), StreamError> {
-        let (previous, last) = (request.prev_log_id, request.last_log_id());
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
         let frame = wire::encode(&RaftRequest::Append(request));
         let bytes = frame.len() + REQUEST_BYTES;
         self.unanswered.push_back(SentRequest { previous, last, bytes });
@@ -171,7 +173,8 @@ async fn append_all(
     leader: NodeId,
     stream: &mut Stream,
 ) -> Result<(), StreamRefused> {
-    let (mut answers, mut unanswered_bytes) = (FuturesOrdered::new(), 0);
+    let mut answers = FuturesOrdered::new();
+    let mut unanswered_bytes = 0;
     loop {
         tokio::select! {
             biased;

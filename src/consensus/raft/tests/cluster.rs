@@ -11,7 +11,8 @@ use crate::store::StoreWrite;
 
 /// A copy of the store, as if its data directory were copied now.
 fn copy(memory: &MemoryStore) -> MemoryStore {
-    let (copy, stored) = (MemoryStore::default(), memory.recovered());
+    let copy = MemoryStore::default();
+    let stored = memory.recovered();
     let votes = stored.vote.into_iter().map(StoreWrite::Vote);
     for write in votes.chain([StoreWrite::Append(stored.records)]) {
         copy.submit(write, Box::new(|_| ()));
@@ -244,8 +245,10 @@ async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_starts() {
 #[tokio::test(start_paused = true)]
 async fn a_node_whose_admission_the_next_leader_lacks_asks_again() {
     let mut cluster = Cluster::formed(4, 3).await;
-    let (first, joiner) = (cluster.leader().await, cluster.handle(4));
-    let (old, voters) = (first.id(), [1, 2, 3].map(NodeId));
+    let first = cluster.leader().await;
+    let joiner = cluster.handle(4);
+    let old = first.id();
+    let voters = [1, 2, 3].map(NodeId);
     for other in voters.into_iter().filter(|voter| *voter != old) {
         cluster.network.partition(address(old), address(other));
     }

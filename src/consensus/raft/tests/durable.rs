@@ -43,8 +43,8 @@ async fn a_cluster_counts_as_formed_only_once_its_first_entry_is_durable() {
 async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
     let top = tempfile::tempdir().unwrap();
     let (handle, blocker) = start_blockable(top.path()).await;
-    let (vote, at) =
-        (Vote::new_committed(1, NodeId(2)), |index| log_id(LogPosition { term: 1, index }));
+    let vote = Vote::new_committed(1, NodeId(2));
+    let at = |index| log_id(LogPosition { term: 1, index });
     let append = |index: u64| AppendEntriesRequest {
         vote,
         prev_log_id: index.checked_sub(1).map(at),
@@ -53,7 +53,8 @@ async fn a_skipped_snapshot_is_confirmed_only_once_its_entries_are_durable() {
     };
     handle.raft().append_entries(append(0)).await.unwrap().unwrap();
     blocker.block();
-    let (raft, second) = (handle.raft().clone(), append(1));
+    let raft = handle.raft().clone();
+    let second = append(1);
     tokio::spawn(async move { raft.append_entries(second).await });
     let waiting = handle.raft().wait(Some(PATIENCE));
     waiting.applied_index_at_least(Some(1), "it is committed").await.unwrap();

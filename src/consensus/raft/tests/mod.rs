@@ -203,7 +203,8 @@ async fn more_proposals_than_the_bound_are_refused_and_the_others_applied() {
 async fn a_key_value_write_wakes_only_watchers_of_key_value_data() {
     let handle = RaftHandle::sole_voter_in_memory(NodeId(1)).await;
     handle.propose(Command::Form { cluster: ClusterId::mint() }).await.unwrap();
-    let (mut states, mut cluster) = (handle.states(), handle.cluster_states());
+    let mut states = handle.states();
+    let mut cluster = handle.cluster_states();
     states.mark_unchanged();
     cluster.mark_unchanged();
     let op =
@@ -245,7 +246,8 @@ async fn a_snapshot_takes_the_purged_logs_place() {
 
     let OpenStore { store, identity, recovered, .. } = open(top.path());
     let snapshot_at = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.last).unwrap();
-    let (purged_to, kept) = (recovered.purged.unwrap(), recovered.records.len());
+    let purged_to = recovered.purged.unwrap();
+    let kept = recovered.records.len();
     let second = start(identity.node, Arc::new(store), recovered).await;
     until_leading(&second).await;
 

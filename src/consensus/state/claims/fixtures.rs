@@ -63,7 +63,8 @@ impl Cluster {
 
     /// The process that has identified with the ticket `of` resumes at node 2.
     pub(super) fn resume(&mut self, ticket: u64, of: u64) {
-        let (ticket, session) = (Ticket(ticket), SessionId(of.to_string()));
+        let ticket = Ticket(ticket);
+        let session = SessionId(of.to_string());
         self.claims(ClaimCommand::Resume {
             ticket,
             node: NodeId(2),

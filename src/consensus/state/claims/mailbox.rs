@@ -21,7 +21,8 @@ impl State {
     /// Where the messages for a bot shard go now, with the epoch of its claim. A process gets none until it has all its
     /// guilds, because its answers would be wrong.
     pub fn mailbox(&self, index: u32) -> Option<(&Mailbox, Epoch)> {
-        let (claim, mailbox) = (self.claims.granted.get(&index)?, self.mailboxes.get(&index)?);
+        let claim = self.claims.granted.get(&index)?;
+        let mailbox = self.mailboxes.get(&index)?;
         let is_present = self.nodes.get(&mailbox.node)?.presence == NodePresence::Present;
         let is_open = claim.is_resumable && claim.process.session == mailbox.session;
         (is_present && is_open).then_some((mailbox, claim.epoch))

@@ -237,7 +237,8 @@ impl Claims {
                 claim.is_resumable = is_resumable;
             }
             ClaimChange::HandOver => {
-                let (node, process) = (claim.node, claim.process.clone());
+                let node = claim.node;
+                let process = claim.process.clone();
                 self.granted.remove(&process.bot_shard.index);
                 // Without room to wait, the process is told to identify again.
                 self.wait(Waiter { ticket, node, process, request: ClaimRequest::Fallback });

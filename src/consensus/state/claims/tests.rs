@@ -159,8 +159,8 @@ fn a_state_written_by_version_8_is_still_read() {
 #[test]
 fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on() {
     let fields = IdentifyFields::new(["o", "b", "d"].map(str::to_owned), Some(100));
-    let (mut cluster, note) =
-        (Cluster::in_format(Format(8)), ClaimCommand::NoteIdentify(fields.clone()));
+    let mut cluster = Cluster::in_format(Format(8));
+    let note = ClaimCommand::NoteIdentify(fields.clone());
     assert_eq!(apolo_base::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
     assert_eq!(cluster.claims(note.clone()), Outcome::Stale);
 
@@ -177,7 +177,8 @@ fn open_mailbox(of: u64, node: u64, connection: u64) -> ClaimCommand {
 
 #[test]
 fn a_stopping_node_closes_only_its_own_mailboxes() {
-    let (mut cluster, close) = (Cluster::new(), |node| ClaimCommand::CloseMailboxes(NodeId(node)));
+    let mut cluster = Cluster::new();
+    let close = |node| ClaimCommand::CloseMailboxes(NodeId(node));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     cluster.claims(open_mailbox(1, 2, 3));
 
@@ -190,7 +191,8 @@ fn a_stopping_node_closes_only_its_own_mailboxes() {
 
 #[test]
 fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
-    let (mut cluster, open) = (Cluster::in_format(Format(8)), open_mailbox(1, 2, 3));
+    let mut cluster = Cluster::in_format(Format(8));
+    let open = open_mailbox(1, 2, 3);
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     assert_eq!(apolo_base::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
     assert_eq!(cluster.claims(open.clone()), Outcome::Stale);

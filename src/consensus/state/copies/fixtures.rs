@@ -42,7 +42,8 @@ impl Hosts {
     }
 
     pub fn offer(&mut self, node: u64, bot_shards: u32, stops_first: bool) {
-        let (node, bot_shards) = (NodeId(node), ShardTotal::new(bot_shards).ok());
+        let node = NodeId(node);
+        let bot_shards = ShardTotal::new(bot_shards).ok();
         let boot = self.0.nodes()[&node].boot;
         self.change(CopyCommand::Offer(node, HostOffer { boot, bot_shards, stops_first }));
     }

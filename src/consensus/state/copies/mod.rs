@@ -125,7 +125,8 @@ impl Copies {
         self.revision += 1;
         match step {
             CopyStep::Start(node, bot_shard, reason) => {
-                let (deployed, report) = (self.deploy, CopyReport::default());
+                let deployed = self.deploy;
+                let report = CopyReport::default();
                 let copy =
                     BotCopy { node, bot_shard, reason, is_stopping: false, deployed, report };
                 self.placed.insert(CopyId(self.revision), copy);

@@ -267,10 +267,12 @@ impl JobsState {
         }
         // A deployment that sets its schedules again must not skip a time.
         let same = known.filter(|known| known.pattern == pattern && known.zone == zone);
-        let (last, job) = (same.map_or(from, |same| same.last), known.and_then(|known| known.job));
+        let last = same.map_or(from, |same| same.last);
+        let job = known.and_then(|known| known.job);
         let freed = known.map_or(0, counted);
         let schedule = Schedule { pattern, zone, spec, last, job };
-        let (used, more) = (self.bytes() - freed, counted(&schedule));
+        let used = self.bytes() - freed;
+        let more = counted(&schedule);
         if used + more > JOBS_BYTES_MAX {
             return Err(JobRefusal::Full { used, limit: JOBS_BYTES_MAX, more });
         }

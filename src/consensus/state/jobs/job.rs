@@ -192,7 +192,9 @@ impl JobSpec {
     /// A job with the default options.
     #[must_use]
     pub fn new(queue: Arc<str>, name: Arc<str>, data: Bytes) -> Self {
-        let (priority, attempts_max, once) = (JobPriority::Normal, None, None);
+        let priority = JobPriority::Normal;
+        let attempts_max = None;
+        let once = None;
         Self { queue, name, data, priority, attempts_max, once, extensions: Vec::new() }
     }
 

@@ -98,7 +98,8 @@ impl JobsState {
         items: Vec<SavedItem>,
         now: Now,
     ) -> Result<u32, JobRefusal> {
-        let (mut restored, mut added) = (self.clone(), 0);
+        let mut restored = self.clone();
+        let mut added = 0;
         for item in items {
             match item {
                 SavedItem::Queue { queue, .. } if restored.settings.contains_key(&queue) => {}

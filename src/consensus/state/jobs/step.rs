@@ -348,7 +348,8 @@ impl JobStep {
             | Self::Unschedule { .. }
             | Self::Fire { .. } => {}
         }
-        let (items, bytes) = (self.weight(), self.bytes());
+        let items = self.weight();
+        let bytes = self.bytes();
         if items > JOB_STEPS_MAX || bytes > JOB_BATCH_BYTES_MAX {
             return Err(JobRefusal::Long { items, bytes });
         }

@@ -111,7 +111,8 @@ impl KvState {
     pub fn chunks(&self) -> impl Iterator<Item = Bytes> {
         let mut items = self.items().peekable();
         std::iter::from_fn(move || {
-            let (mut chunk, mut weight) = (Vec::new(), 0);
+            let mut chunk = Vec::new();
+            let mut weight = 0;
             while let Some(item) = items.peek() {
                 weight += item.weight();
                 let bytes = postcard::to_stdvec(item).expect("our types serialize");
@@ -137,7 +138,8 @@ pub fn decode_chunk(mut chunk: &[u8]) -> Result<Vec<BackupItem>, ChunkError> {
     if chunk.len() > CHUNK_BYTES_MAX {
         return Err(ChunkError::Long(chunk.len()));
     }
-    let (mut items, mut weight) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut weight = 0;
     while !chunk.is_empty() {
         let (item, rest) = postcard::take_from_bytes::<BackupItem>(chunk)?;
         weight += item.weight();

@@ -239,7 +239,8 @@ impl StagedItems {
     }
 
     fn place(&mut self, path: KeyPath, value: Value, expires_at: Option<u64>) {
-        let (created, modified) = (self.revision, self.revision);
+        let created = self.revision;
+        let modified = self.revision;
         self.table.place(path, KeyEntry { value, created, modified, expires_at });
     }
 

@@ -180,8 +180,8 @@ impl State {
     fn switch(&mut self, index: LogIndex, switch: Switch) -> Result<(), Stale> {
         // 1. Check that nothing has changed since the leader's comparison.
         let Switch { pause, delivered, skipped, at } = switch;
-        let ((new, attempt), old_config) =
-            (self.resharding.pending().ok_or(Stale)?, self.cluster_config.ok_or(Stale)?);
+        let (new, attempt) = self.resharding.pending().ok_or(Stale)?;
+        let old_config = self.cluster_config.ok_or(Stale)?;
         let mut resumes =
             new.shards.values().map(|shard| shard.checkpoint().sequence).zip(&skipped);
         let fits = (attempt.pause == Some(pause) || is_planted(PlantedFault::LateSwitch))
@@ -195,8 +195,8 @@ impl State {
 
         // 2. Give the new shards their plain ids, a new epoch and a new session number.
         self.note_sessions(0);
-        let (epoch, session) =
-            (Epoch { generation: self.generation, index }, self.sessions_before.next());
+        let epoch = Epoch { generation: self.generation, index };
+        let session = self.sessions_before.next();
         let old_shards = std::mem::take(&mut *self.shards);
         let mut counts = std::mem::take(&mut *self.guild_counts);
         self.resharding.skipped.clear();
@@ -212,7 +212,8 @@ impl State {
 
         // 3. Keep the old shards whose sessions hold a voice call.
         let resharding = &mut *self.resharding;
-        let (set, config) = (std::mem::replace(&mut resharding.live, new.set), old_config);
+        let set = std::mem::replace(&mut resharding.live, new.set);
+        let config = old_config;
         let mut old = SideSet {
             set,
             config,

@@ -148,7 +148,8 @@ fn job_batches(epoch: Epoch) -> [JobBatch; 2] {
         start: JobStart::After(delay_ms),
         event: None,
     };
-    let (session, sequence) = (SessionNumber(1), Sequence(300));
+    let session = SessionNumber(1);
+    let sequence = Sequence(300);
     let event = EventOrigin { shard: ShardId(0), epoch, session, sequence };
     let keyed = JobSpec {
         priority: JobPriority::High,
@@ -156,7 +157,8 @@ fn job_batches(epoch: Epoch) -> [JobBatch; 2] {
         once: Some("daily".into()),
         ..spec("b")
     };
-    let (writes, start) = (user_ops()[..1].to_vec(), JobStart::At(UnixMillis(1_790_000_500_000)));
+    let writes = user_ops()[..1].to_vec();
+    let start = JobStart::At(UnixMillis(1_790_000_500_000));
     let rate = Some(JobRate { jobs: 50, per_ms: 1_000 });
     let limits = QueueLimits { at_once: Some(2), rate };
     let batch = |number, steps| JobBatch {
@@ -230,7 +232,8 @@ fn before_jobs() -> Log {
 /// One step of each kind, in the order of their numbers, for a restore of one value.
 fn restore_steps(id: u64) -> [Restore; 4] {
     let chunk = b"\x00\x07default\x01c\x05value\x01\xac\x02";
-    let (id, seed) = (RestoreId(id), [1; 32]);
+    let id = RestoreId(id);
+    let seed = [1; 32];
     let digest = chained(&seed, chunk);
     let plan = RestorePlan {
         id,
@@ -337,8 +340,11 @@ fn one_of_each() -> Vec<Command> {
 }
 
 fn claim_commands(epoch: Epoch) -> Vec<ClaimCommand> {
-    let (ticket, node, boot) = (Ticket(300), NodeId(2), BootEpoch(3));
-    let (bot_shard, session) = (BotShard::new(1, 5).unwrap(), SessionId("abc".to_owned()));
+    let ticket = Ticket(300);
+    let node = NodeId(2);
+    let boot = BootEpoch(3);
+    let bot_shard = BotShard::new(1, 5).unwrap();
+    let session = SessionId("abc".to_owned());
     let process = BotProcess {
         bot_shard,
         session: session.clone(),

@@ -68,7 +68,8 @@ fn a_loss_takes_in_what_the_node_reported_last() {
         ShardReport { health: Some(ready(7)), ..ShardReport::new(SHARD, log.epoch(SHARD)) }
             .at(SessionNumber(1), Sequence(9));
 
-    let (loss, moves) = (log.life(NODE), all_to(&log.state, OTHER));
+    let loss = log.life(NODE);
+    let moves = all_to(&log.state, OTHER);
     log.ok(Command::LoseNode { loss, reports: vec![report], moves });
 
     assert_eq!(log.checkpoint(), (1, 9));

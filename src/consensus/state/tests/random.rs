@@ -269,7 +269,8 @@ proptest! {
 
     #[test]
     fn equal_logs_make_equal_states(commands in vec(any_command(), 1..60)) {
-        let (mut one, mut other) = (Log::formed(4), Log::formed(4));
+        let mut one = Log::formed(4);
+        let mut other = Log::formed(4);
         for mut command in commands {
             aim(&mut command, &one.state);
             prop_assert_eq!(one.apply(command.clone()), other.apply(command));

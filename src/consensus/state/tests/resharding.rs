@@ -161,7 +161,8 @@ fn a_switch_is_stale_after_anything_has_ended_its_pause() {
 
 #[test]
 fn a_switch_is_stale_if_a_new_shard_would_resume_after_an_event_that_it_must_deliver() {
-    let (mut log, shard) = (Log::with_side_set(), ShardId(2).side());
+    let mut log = Log::with_side_set();
+    let shard = ShardId(2).side();
     let report = ShardReport::new(shard, log.any_epoch(shard)).at(SessionNumber(1), Sequence(10));
     log.ok(Command::Report(vec![report]));
     let pause = log.pause();
@@ -171,7 +172,8 @@ fn a_switch_is_stale_if_a_new_shard_would_resume_after_an_event_that_it_must_del
 
 #[test]
 fn only_its_owner_adds_to_the_events_that_a_shard_skips() {
-    let (mut log, shard) = (Log::switched_with_a_call(), ShardId(0));
+    let mut log = Log::switched_with_a_call();
+    let shard = ShardId(0);
     let skip = |epoch| ReshardCommand::Skip(shard, epoch, SessionNumber(2), vec![Sequence(15)]);
     let earlier = Epoch { index: LogIndex(1), ..log.epoch(shard) };
 
@@ -185,7 +187,8 @@ fn only_its_owner_adds_to_the_events_that_a_shard_skips() {
 
 #[test]
 fn an_old_shard_stays_and_takes_voice_commands_for_as_long_as_its_call_lasts() {
-    let (mut log, old) = (Log::switched_with_a_call(), ShardId(1).side());
+    let mut log = Log::switched_with_a_call();
+    let old = ShardId(1).side();
     let close = || ReshardCommand::CloseIdle(ShardSet(0), vec![old]);
 
     log.reshard(close());

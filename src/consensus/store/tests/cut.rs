@@ -52,7 +52,8 @@ fn killed_anywhere<T>(
 
 /// The directory of a node that has entries, a snapshot and a cluster.
 fn lived() -> (tempfile::TempDir, ClusterId, Recovered) {
-    let (top, cluster) = (tempfile::tempdir().unwrap(), ClusterId::mint());
+    let top = tempfile::tempdir().unwrap();
+    let cluster = ClusterId::mint();
     let opened = start(top.path());
     write(&opened.store, StoreWrite::Cluster(cluster)).unwrap();
     write(&opened.store, StoreWrite::Append(records(1, 0..20))).unwrap();
@@ -70,7 +71,8 @@ fn reopen(path: &Path) -> Result<OpenStore, OpenError> {
 /// Moves the content to quarantine in the way an earlier version did.
 fn put_aside(path: &Path, cluster: ClusterId, damage: &Damage) {
     let node = Some(start(path).identity.node);
-    let (at, damage) = (UnixMillis(1_000), damage.to_string());
+    let at = UnixMillis(1_000);
+    let damage = damage.to_string();
     quarantine(path, &Tombstone { cluster: Some(cluster), node, at, damage }).unwrap();
 }
 

@@ -281,7 +281,8 @@ fn a_database_that_does_not_answer_is_given_up_in_time() {
 /// Combines the database from before `change` with the identity file from after it, and opens the result.
 fn with_an_older_database(change: StoreWrite) -> OpenError {
     let top = tempfile::tempdir().unwrap();
-    let (sled, older) = (top.path().join("sled"), tempfile::tempdir().unwrap());
+    let sled = top.path().join("sled");
+    let older = tempfile::tempdir().unwrap();
     let opened = start(top.path());
     write(&opened.store, StoreWrite::Vote(vote(1))).unwrap();
     write(&opened.store, StoreWrite::Append(records(1, 0..10))).unwrap();

@@ -124,7 +124,8 @@ fn a_promise_written_by_version_1_is_still_read() {
 #[test]
 fn a_tombstone_written_by_version_1_is_still_read() {
     let cluster = Some(ClusterId(uuid::Uuid::from_u128(0x0102_0304)));
-    let (node, at) = (Some(NodeId(300)), UnixMillis(9));
+    let node = Some(NodeId(300));
+    let at = UnixMillis(9);
     let tombstone = Tombstone { cluster, node, at, damage: "x".to_owned() };
 
     assert_written("tombstone", &quarantine::encode(&tombstone));

@@ -32,7 +32,8 @@ fn killed_in(
     snapshot: Option<StoredSnapshot>,
     change: StoreWrite,
 ) -> Vec<Recovered> {
-    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let top = tempfile::tempdir().unwrap();
+    let blocker = BarrierBlocker::leak();
     let store = open_with(top.path(), blocker);
     for done in before {
         write(&store, done.clone()).unwrap();
@@ -109,7 +110,8 @@ fn in_an_append_of_large_entries() {
 
 #[test]
 fn an_interrupted_purge_is_finished_and_reported() {
-    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let top = tempfile::tempdir().unwrap();
+    let blocker = BarrierBlocker::leak();
     let store = open_with(top.path(), blocker);
     write(&store, StoreWrite::Append(large(0..60))).unwrap();
     store.save_snapshot(&snapshot(49)).unwrap();
@@ -147,7 +149,8 @@ fn between_the_chunks_of_an_entry() {
 
 #[test]
 fn a_commit_does_not_wait_for_the_end_of_a_purge() {
-    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let top = tempfile::tempdir().unwrap();
+    let blocker = BarrierBlocker::leak();
     let store = open_with(top.path(), blocker);
     write(&store, StoreWrite::Append(records(1, 0..2_000))).unwrap();
     store.save_snapshot(&snapshot(1_990)).unwrap();
@@ -155,7 +158,8 @@ fn a_commit_does_not_wait_for_the_end_of_a_purge() {
     store.submit(StoreWrite::Purge(LogPosition { term: 1, index: 1_990 }), Box::new(drop));
     blocker.until_reached();
 
-    let ((copied, copy), path) = (mpsc::channel(), top.path().to_owned());
+    let (copied, copy) = mpsc::channel();
+    let path = top.path().to_owned();
     store
         .submit(StoreWrite::Vote(vote(7)), Box::new(move |_| copied.send(copy_of(&path)).unwrap()));
     blocker.release();

@@ -214,7 +214,8 @@ fn an_entry_out_of_order_is_refused() {
 #[test]
 fn a_directory_belongs_to_one_cluster_for_good() {
     let top = tempfile::tempdir().unwrap();
-    let (ours, other) = (ClusterId::mint(), ClusterId::mint());
+    let ours = ClusterId::mint();
+    let other = ClusterId::mint();
     let first = start(top.path());
     write(&first.store, StoreWrite::Cluster(ours)).unwrap();
 

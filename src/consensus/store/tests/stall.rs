@@ -50,7 +50,8 @@ fn a_barrier_that_takes_long_delays_acknowledgements_and_loses_nothing() {
 
 #[test]
 fn writes_to_a_stalled_disk_never_block_and_their_memory_is_bounded() {
-    let (top, blocker) = (tempfile::tempdir().unwrap(), BarrierBlocker::leak());
+    let top = tempfile::tempdir().unwrap();
+    let blocker = BarrierBlocker::leak();
     let options = StoreOptions { barrier: Barrier::Blockable(blocker), ..StoreOptions::default() };
     let store = open(top.path(), &options).unwrap().store;
     let submit = |records| {

@@ -87,7 +87,8 @@ impl JoinEndpoint {
             self.counters.refuse(PeerRefusal::TooMany);
             return incoming.refuse();
         };
-        let (config, handshake) = (self.config.clone(), self.handshake);
+        let config = self.config.clone();
+        let handshake = self.handshake;
         self.talks.spawn(async move {
             let _place = place;
             let Ok(connecting) = incoming.accept_with(config) else { return };

@@ -74,7 +74,9 @@ impl Network for SimulatedSocket {
 
     fn connect(&self, address: SocketAddr, target: DialTarget) -> BoxFuture<'static, Connected> {
         let network = self.network.clone();
-        let (own, from, idle) = (self.identity, self.address, self.idle);
+        let own = self.identity;
+        let from = self.address;
+        let idle = self.idle;
         async move {
             sleep(network.transit(from, address) + network.transit(address, from)).await;
             let blocked = network.is_blocked(from, address) || network.is_blocked(address, from);

@@ -51,7 +51,8 @@ impl Wire {
         network.add(&wire);
         let idle = idle[0].min(idle[1]);
         for side in 0..2 {
-            let (watched, ended) = (Arc::downgrade(&wire), wire.watch(side));
+            let watched = Arc::downgrade(&wire);
+            let ended = wire.watch(side);
             network.spawn(notice_silence(watched, network.clone(), side, ended, idle));
         }
         wire
@@ -101,7 +102,9 @@ impl Wire {
         }
         self.end(side, &ConnectionEnded::ByUs);
         let ended = ConnectionEnded::ByPeer { code: code as u64, reason: reason.to_owned() };
-        let (wire, from, to) = (self.clone(), self.ends[side], self.ends[1 - side]);
+        let wire = self.clone();
+        let from = self.ends[side];
+        let to = self.ends[1 - side];
         self.network.spawn(async move {
             sleep(wire.network.transit(from, to)).await;
             if !wire.network.is_blocked(from, to) {
@@ -116,8 +119,10 @@ impl Wire {
             return Err(ended);
         }
         let [near, far] = [self.ends[side], self.ends[1 - side]];
-        let (there, back) = (self.channel(near, far, side), self.channel(far, near, 1 - side));
-        let ((send_near, receive_far), (send_far, receive_near)) = (ends(there), ends(back));
+        let there = self.channel(near, far, side);
+        let back = self.channel(far, near, 1 - side);
+        let (send_near, receive_far) = ends(there);
+        let (send_far, receive_near) = ends(back);
         let due = Instant::now() + self.network.transit(near, far);
         // If the other end is gone, nothing answers on the stream, as with a dead peer.
         let _ = self.opened[1 - side].send((due, (Box::new(send_far), Box::new(receive_far))));

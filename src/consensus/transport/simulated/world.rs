@@ -169,7 +169,8 @@ impl SimulatedNetwork {
     }
 
     pub(super) fn count_write(&self, from: SocketAddr, to: SocketAddr) {
-        let (mut world, now) = (self.world(), Instant::now());
+        let mut world = self.world();
+        let now = Instant::now();
         let (count, began) = world.packets.entry((from, to)).or_insert((1, now));
         if now >= *began + PACKET_SPAN {
             *count += 1;

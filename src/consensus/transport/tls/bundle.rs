@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_bundle_is_accepted_only_if_it_is_fresh_and_signed_by_a_trusted_ca() {
-        let ((own, trusted), (_, others)) = (authority(), authority());
+        let (own, trusted) = authority();
+        let (_, others) = authority();
         let bundle = own.bundle(NOW).unwrap();
 
         assert_eq!(bundle.check(&trusted, NOW).unwrap(), (trusted.clone(), trusted[0].clone()));
@@ -121,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_bundle_with_a_ca_added_after_signing_is_refused() {
-        let ((own, trusted), (_, others)) = (authority(), authority());
+        let (own, trusted) = authority();
+        let (_, others) = authority();
         let mut bundle = own.bundle(NOW).unwrap();
 
         bundle.certificates.push(others[0].to_vec());

@@ -152,7 +152,8 @@ fn is(certificate: &CertificateDer<'_>, key: &[u8]) -> bool {
 
 fn modified(path: &Path) -> Result<UnixMillis, AuthorityError> {
     let metadata = fs::metadata(path).map_err(|reason| file_error(path, reason))?;
-    let (seconds, nanos) = (metadata.mtime(), metadata.mtime_nsec());
+    let seconds = metadata.mtime();
+    let nanos = metadata.mtime_nsec();
     let millis = seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000);
     Ok(UnixMillis(u64::try_from(millis).unwrap_or(0)))
 }
@@ -228,7 +229,8 @@ mod tests {
 
     #[test]
     fn files_that_do_not_fit_are_not_rolled() {
-        let ((_one, path, now), (_two, other, _)) = (authority(), authority());
+        let (_one, path, now) = authority();
+        let (_two, other, _) = authority();
         fs::copy(other.join(files::KEY), path.join(files::KEY)).unwrap();
 
         assert!(matches!(CaRotation::look(&path, now), Err(AuthorityError::Mismatch { .. })));

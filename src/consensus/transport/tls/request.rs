@@ -139,7 +139,8 @@ mod tests {
             CertificateAuthority::key_of(request.der()).unwrap()
         };
 
-        let (first, again) = (key(), key());
+        let first = key();
+        let again = key();
         SigningRequest::forget(directory.path()).unwrap();
         SigningRequest::forget(directory.path()).unwrap();
 

@@ -219,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_certificate_that_none_of_the_authorities_has_signed_is_refused() {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let two = tempfile::tempdir().unwrap();
         let kept = given(&authority(one.path()));
 
         let refused = kept.trusting(authority(two.path()).certificates().to_vec());

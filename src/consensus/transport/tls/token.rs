@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_secret_is_known_by_its_salted_hash_alone() {
-        let (secret, other) = (JoinSecret::create(), JoinSecret::create());
+        let secret = JoinSecret::create();
+        let other = JoinSecret::create();
         let hash = secret.salted(&[7; 16]);
 
         assert!(secret.is(&[7; 16], &hash));

@@ -213,7 +213,8 @@ mod tests {
     #[test]
     fn a_row_that_comes_back_counts_once_and_is_not_sent_again() {
         let now = Instant::now();
-        let (mut one, mut other) = (table(1..2, Received, now), InteractionTable::default());
+        let mut one = table(1..2, Received, now);
+        let mut other = InteractionTable::default();
 
         let revision = copy(&one, &mut other, now);
         copy(&other, &mut one, now);

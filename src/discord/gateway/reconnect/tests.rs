@@ -101,7 +101,8 @@ fn failed_connects_alone_never_lead_to_an_identify() {
 
 /// The wait after each of these connections, none of which becomes ready.
 fn waits(ends: &[(Cause, bool)]) -> Vec<Duration> {
-    let (mut policy, mut now) = (ReconnectPolicy::new(Backoff::default()), Instant::now());
+    let mut policy = ReconnectPolicy::new(Backoff::default());
+    let mut now = Instant::now();
     let wait = |&(cause, was_greeted): &(Cause, bool)| {
         let end = LostConnection { was_greeted, ..ended(cause, RESUME, None) };
         let ReconnectStep::Try { at, .. } = policy.after(&end, true, now, 1.0).step else {
@@ -139,7 +140,9 @@ fn an_hour_without_discord_is_no_storm_and_everything_resumes_within_half_a_minu
     let mut seconds = std::collections::BTreeMap::<u64, u32>::new();
     for shard in 0..448_u32 {
         let mut policy = ReconnectPolicy::new(Backoff::default());
-        let (mut now, mut attempt, mut attempts) = (began, RESUME, 0);
+        let mut now = began;
+        let mut attempt = RESUME;
+        let mut attempts = 0;
         let mut cause = Cause::Closed(None);
         let mut ready = Some(3_600);
         while now < back {
@@ -181,7 +184,8 @@ fn after_a_healthy_connection_the_retry_leaves_most_of_a_second_to_the_handshake
 
 #[test]
 fn op_9_delays_the_identify_only_if_it_repeats() {
-    let (mut policy, now) = (ReconnectPolicy::new(Backoff::default()), Instant::now());
+    let mut policy = ReconnectPolicy::new(Backoff::default());
+    let now = Instant::now();
 
     let waits = [None, Some(60), Some(1), None, Some(60)].map(|ready_for| {
         let end = ended(Cause::InvalidSession { resumable: false }, RESUME, ready_for);
@@ -240,7 +244,9 @@ fn when(step: ReconnectStep) -> Instant {
 fn a_shard_whose_identifies_always_fail_makes_few_in_a_day() {
     let mut policy = ReconnectPolicy::new(Backoff::default());
     let began = Instant::now();
-    let (mut now, mut identifies, mut longest) = (began, 0, Duration::ZERO);
+    let mut now = began;
+    let mut identifies = 0;
+    let mut longest = Duration::ZERO;
     while now < began + Duration::from_secs(86_400) {
         let random = f64::from(identifies % 10) / 10.0;
         let next = when(policy.after(&session(now, None), false, now, random).step);

@@ -108,7 +108,8 @@ async fn a_session_that_counts_from_zero_names_its_checkpoint_by_discords_number
 #[tokio::test(start_paused = true)]
 async fn a_nearly_full_buffer_causes_two_heartbeats_and_then_one_in_five_seconds_even_without_a_lease()
  {
-    let (gateway, is_paused) = (ScriptedGateway::start().await, Arc::new(AtomicBool::new(false)));
+    let gateway = ScriptedGateway::start().await;
+    let is_paused = Arc::new(AtomicBool::new(false));
     let shown = Arc::clone(&is_paused);
     let stop = Stop::pausing(move || shown.load(SeqCst));
     let mut shard = RunningConnector::start_under(gateway.options(), Granted::default(), stop);

@@ -55,7 +55,8 @@ async fn a_busy_shard_keeps_its_connection_through_a_lull() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_shard_without_a_lease_keeps_its_silent_connection() {
-    let (gateway, is_paused) = (ScriptedGateway::start().await, Arc::new(AtomicBool::new(false)));
+    let gateway = ScriptedGateway::start().await;
+    let is_paused = Arc::new(AtomicBool::new(false));
     let shown = Arc::clone(&is_paused);
     let (shard, _peer) = busy(&gateway, Stop::pausing(move || shown.load(SeqCst))).await;
 

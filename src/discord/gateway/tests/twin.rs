@@ -37,15 +37,15 @@ async fn both(session: Option<Session>, heartbeat_ms: u64) -> [Connection; 2] {
     let profile = IdentifyProfile::new(&Token::parse("secret").unwrap(), Intents::GUILDS);
     let open = async |is_twin: bool| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, gate) =
-            (format!("ws://{}", listener.local_addr().unwrap()), IdentifyGate::default());
+        let url = format!("ws://{}", listener.local_addr().unwrap());
+        let gate = IdentifyGate::default();
         let mut config = profile.connection(&url, gate.clone());
         if let Some(session) = session.clone() {
             config = config.session(session);
         }
         let mut link = GatewayLink::new(ShardId::new(1, 4), config.build());
-        let ((to_shard, received), (sent, from_shard)) =
-            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (to_shard, received) = mpsc::unbounded_channel();
+        let (sent, from_shard) = mpsc::unbounded_channel();
         let socket =
             DiscordSocket { send: Box::new(move |frame| drop(sent.send(frame))), received };
         if is_twin {

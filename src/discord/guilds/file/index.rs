@@ -140,7 +140,8 @@ impl<K: Copy + Ord> Index<K> {
                 history.changes += 1;
                 history.change_bytes =
                     history.change_bytes.saturating_add(entry.place.bytes() as u32);
-                let (changes, bytes) = (history.changes as usize, history.change_bytes.into());
+                let changes = history.changes as usize;
+                let bytes = history.change_bytes.into();
                 is_ripe = self.limits.are_reached_by(history.entries[0], changes, bytes);
             }
             _ => {

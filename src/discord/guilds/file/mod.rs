@@ -99,8 +99,11 @@ impl RecordFile {
             options.read(true).write(true).create(true).truncate(false).mode(MODE).open(path)?;
         let length = file.metadata()?.len();
         let mut reader = BufReader::with_capacity(BUFFER_MAX, &file);
-        let (mut at, mut end, mut ends_with_position) = (0, 0, false);
-        let (mut dispatch, mut body) = (Vec::new(), Vec::new());
+        let mut at = 0;
+        let mut end = 0;
+        let mut ends_with_position = false;
+        let mut dispatch = Vec::new();
+        let mut body = Vec::new();
         let found_damage = loop {
             let (head, place) = match next(&mut reader, at, length, &mut body) {
                 Ok(Some(record)) => record,
@@ -193,7 +196,8 @@ impl RecordFile {
     /// Checks that the file is still in its place with its whole length. Then reads the next records, until the budget is
     /// used up. An error means that the file is damaged.
     pub(super) fn check(&mut self, budget_bytes: &mut u64) -> io::Result<()> {
-        let (open, named) = (self.file.0.metadata()?, fs::metadata(&self.path)?);
+        let open = self.file.0.metadata()?;
+        let named = fs::metadata(&self.path)?;
         if open.ino() != named.ino() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the file was replaced"));
         }
@@ -203,8 +207,8 @@ impl RecordFile {
         if *budget_bytes == 0 || self.unchecked.is_empty() {
             return Ok(());
         }
-        let (mut reader, mut body) =
-            (BufReader::with_capacity(CHECK_BUFFER, &*self.file.0), Vec::new());
+        let mut reader = BufReader::with_capacity(CHECK_BUFFER, &*self.file.0);
+        let mut body = Vec::new();
         reader.seek(SeekFrom::Start(self.unchecked.start))?;
         while *budget_bytes > 0 && !self.unchecked.is_empty() {
             let Range { start, end } = self.unchecked;

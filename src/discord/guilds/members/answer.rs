@@ -94,7 +94,8 @@ impl GuildReader {
             let nonce = if request.is_for_all() { request.nonce.as_deref() } else { None };
             let list = self.requested_members(request.guild, request.before, nonce).await;
             let Some(list) = list else { return false };
-            let (asked, chunks) = (request.clone(), chunks.clone());
+            let asked = request.clone();
+            let chunks = chunks.clone();
             let answered = spawn_blocking(move || {
                 asked.answer(&list, |chunk| chunks.blocking_send(wrap(chunk)).is_ok())
             });

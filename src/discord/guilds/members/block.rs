@@ -90,7 +90,8 @@ pub(super) fn apply(members: &mut Members, change: MemberChange, data: &str) -> 
             members.insert(user_of(data)?, text(&without(data, &["guild_id"])));
         }
         MemberChange::Update => {
-            let (user, update) = (user_of(data)?, without(data, &["guild_id"]));
+            let user = user_of(data)?;
+            let update = without(data, &["guild_id"]);
             let member = members.get(&user).map_or("{}", |member| member);
             members.insert(user, merged(member, update));
         }

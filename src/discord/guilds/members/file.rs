@@ -161,8 +161,9 @@ impl MemberFile {
     fn read(path: &Path) -> io::Result<Self> {
         let mut index = Index::new(FOLDED);
         let mut lists: BTreeMap<GuildId, ListState> = BTreeMap::new();
-        let (mut session, mut noted, mut has_gone) =
-            (SessionId(String::new()), Sequence::default(), false);
+        let mut session = SessionId(String::new());
+        let mut noted = Sequence::default();
+        let mut has_gone = false;
         let shown = |kind| if kind == RecordKind::Session { usize::MAX } else { 5 };
         let file = RecordFile::open(path, shown, |head, place, body| {
             let number = body.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
@@ -415,7 +416,8 @@ impl MemberFile {
         }
         for (id, entries) in self.index.histories() {
             for entry in entries {
-                let (kind, sequence) = (entry.place.kind, entry.sequence);
+                let kind = entry.place.kind;
+                let sequence = entry.sequence;
                 let head = RecordHead { kind, is_last: false, sequence, guild: id.guild };
                 let place = file.add(head, &[&self.file.read(entry.place)?])?;
                 index.add(id, IndexEntry { sequence, place });
@@ -469,7 +471,8 @@ fn divided(members: &Members, blocks: u32) -> BTreeMap<u32, Vec<&str>> {
 }
 
 fn add_session(file: &mut RecordFile, session: &SessionId) -> io::Result<()> {
-    let (kind, sequence) = (RecordKind::Session, Sequence::default());
+    let kind = RecordKind::Session;
+    let sequence = Sequence::default();
     let head = RecordHead { kind, is_last: false, sequence, guild: READY };
     file.add(head, &[&[VERSION], session.0.as_bytes()]).map(drop)
 }
@@ -497,7 +500,8 @@ mod tests {
     #[test]
     fn a_list_with_an_impossible_number_of_blocks_is_dropped() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, session) = (folder.path().join("0-members"), SessionId("s".to_owned()));
+        let path = folder.path().join("0-members");
+        let session = SessionId("s".to_owned());
         let mut file = MemberFile::create(&path, &session).unwrap();
         for (guild, blocks) in [(1, 0), (2, 1), (3, u32::MAX)] {
             let list = ListState { blocks, complete: Some(Sequence(1)) };

@@ -70,8 +70,10 @@ impl<'a> Chunk<'a> {
 impl PartialAnswer {
     /// Starts to wait for the answer to a request that is sent now. `nonce` is JSON.
     pub(super) fn new(nonce: &str, now: Instant) -> Self {
-        let (came, left) = (BTreeSet::new(), HashSet::new());
-        let (roles, waiting) = (Vec::new(), Vec::new());
+        let came = BTreeSet::new();
+        let left = HashSet::new();
+        let roles = Vec::new();
+        let waiting = Vec::new();
         Self { nonces: vec![nonce.into()], heard: now, came, left, roles, waiting }
     }
 

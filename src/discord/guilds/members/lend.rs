@@ -129,7 +129,8 @@ impl LentLists {
 
     /// The complete lists of a file, except for those of the guilds `have`.
     pub(super) fn of(file: &mut MemberFile, have: &[GuildId]) -> io::Result<Self> {
-        let (have, mut lists) = (have.iter().collect::<BTreeSet<_>>(), Vec::new());
+        let have = have.iter().collect::<BTreeSet<_>>();
+        let mut lists = Vec::new();
         for guild in file.guilds().into_iter().rev().filter(|guild| !have.contains(guild)) {
             let list = file.list(guild, Sequence(u64::MAX))?;
             lists.extend(

@@ -46,7 +46,8 @@ impl MemberList {
     /// Reads the list's records, for another node.
     pub(super) fn records(&self, guild: GuildId) -> io::Result<Vec<u8>> {
         let head = |kind, sequence| RecordHead { kind, is_last: false, sequence, guild };
-        let (mut records, body) = (Vec::new(), list_body(self.blocks.len() as u32, true));
+        let mut records = Vec::new();
+        let body = list_body(self.blocks.len() as u32, true);
         record::encode(&mut records, head(RecordKind::Guild, self.complete), &[&body]);
         for IndexEntry { sequence, place } in self.blocks.iter().flatten() {
             record::encode(&mut records, head(place.kind, *sequence), &[&self.file.read(*place)?]);

@@ -391,7 +391,8 @@ impl MemberLists {
         if self.is_standby {
             self.arrival = Some(ListArrival::new(self.position));
         }
-        let (session, position) = (self.session.clone()?, self.arrival.as_ref()?.since);
+        let session = self.session.clone()?;
+        let position = self.arrival.as_ref()?.since;
         let guilds = self.file.iter().flat_map(MemberFile::guilds);
         let have = guilds.filter(|guild| self.has(*guild)).collect();
         Some(WantedLists { since: GuildCopyPosition { session, position }, have })

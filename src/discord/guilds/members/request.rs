@@ -103,7 +103,8 @@ impl MemberRequest {
         match &self.wanted {
             Wanted::Any(limit) => return self.page(list, *limit, send),
             Wanted::Users(users) => {
-                let (mut found, mut not_found) = (Vec::new(), Vec::new());
+                let mut found = Vec::new();
+                let mut not_found = Vec::new();
                 for user in users {
                     match list.read(list.block_of(*user))?.remove(user) {
                         Some(member) => found.push(member),
@@ -136,7 +137,8 @@ impl MemberRequest {
         limit: usize,
         mut send: impl FnMut(String) -> bool,
     ) -> io::Result<()> {
-        let (mut left, mut kept) = (0, Vec::new());
+        let mut left = 0;
+        let mut kept = Vec::new();
         for block in 0..list.blocks() {
             let members = list.read(block)?;
             left += members.len();

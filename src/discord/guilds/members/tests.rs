@@ -92,7 +92,8 @@ impl Scene {
         let folder = TempDir::new().unwrap();
         let lists = MemberLists::open(SHARD, path(folder.path(), SHARD), None, Sequence(0), false);
         let session = String::new();
-        let (model, sent) = (Model::default(), Vec::new());
+        let model = Model::default();
+        let sent = Vec::new();
         let mut scene = Self { folder, lists, session, model, sent, sequence: 0, committed: 0 };
         for guild in GUILDS {
             scene
@@ -117,13 +118,15 @@ impl Scene {
     }
 
     fn take(&mut self, sequence: u64, name: &str, payload: String) {
-        let (effect, sequence) = (effect(name), Sequence(sequence));
+        let effect = effect(name);
+        let sequence = Sequence(sequence);
         self.lists.follow(&GuildCopyWork::Take { effect, sequence, payload: payload.into() });
     }
 
     fn ask(&mut self, guild: u64, before: u64, nonce: Option<&str>) -> Option<MemberList> {
         let (answer, mut answered) = oneshot::channel();
-        let (guild, before) = (GuildId(guild), Sequence(before));
+        let guild = GuildId(guild);
+        let before = Sequence(before);
         let nonce = nonce.map(Into::into);
         self.lists.work(MemberWork::Ask { guild, before, nonce, answer }, true);
         answered.try_recv().unwrap()
@@ -156,7 +159,8 @@ impl Scene {
     fn leave(&mut self) -> TempDir {
         self.lists.flush();
         let old = mem::replace(&mut self.folder, TempDir::new().unwrap());
-        let (session, checkpoint) = (SessionId(self.session.clone()), Sequence(self.committed));
+        let session = SessionId(self.session.clone());
+        let checkpoint = Sequence(self.committed);
         self.lists = MemberLists::open(SHARD, self.path(), Some(session), checkpoint, false);
         self.lists.follow(&GuildCopyWork::AwaitStandby { checkpoint, events_max: 1 });
         old
@@ -203,7 +207,8 @@ impl Scene {
     fn change(&mut self, step: &Step) {
         match step {
             Step::Join(guild, user) => {
-                let (guild, user) = (guild_of(*guild), u64::from(user % 64));
+                let guild = guild_of(*guild);
+                let user = u64::from(user % 64);
                 let mut data = member(user, 9);
                 let joined = data.clone();
                 data["guild_id"] = guild.to_string().into();
@@ -212,7 +217,8 @@ impl Scene {
                 });
             }
             Step::Leave(guild, user) => {
-                let (guild, user) = (guild_of(*guild), u64::from(user % 64));
+                let guild = guild_of(*guild);
+                let user = u64::from(user % 64);
                 let data =
                     json!({ "guild_id": guild.to_string(), "user": { "id": user.to_string() } });
                 self.dispatch("GUILD_MEMBER_REMOVE", &data, |model| {
@@ -220,7 +226,8 @@ impl Scene {
                 });
             }
             Step::Update(guild, user, look) => {
-                let (guild, user) = (guild_of(*guild), u64::from(user % 64));
+                let guild = guild_of(*guild);
+                let user = u64::from(user % 64);
                 if !self.model.members[&guild].contains_key(&user) {
                     return;
                 }
@@ -235,7 +242,8 @@ impl Scene {
                 });
             }
             Step::RoleDelete(guild, role) => {
-                let (guild, role) = (guild_of(*guild), (role % 7).to_string());
+                let guild = guild_of(*guild);
+                let role = (role % 7).to_string();
                 let data = json!({ "guild_id": guild.to_string(), "role_id": role });
                 self.dispatch("GUILD_ROLE_DELETE", &data, |model| {
                     for member in model.members.get_mut(&guild).unwrap().values_mut() {
@@ -470,7 +478,8 @@ impl Scene {
 
     fn request_before(&mut self, before: u64) -> oneshot::Receiver<Option<MemberList>> {
         let (answer, answered) = oneshot::channel();
-        let (guild, before) = (GuildId(5), Sequence(before));
+        let guild = GuildId(5);
+        let before = Sequence(before);
         self.lists.work(MemberWork::Request { guild, before, nonce: None, answer }, true);
         answered
     }

@@ -145,7 +145,8 @@ fn another_nodes_copy_shows_each_guild_as_it_was_before_each_open_dispatch() {
     new.take("GUILD_MEMBER_ADD", 11, &joined(11));
     let snapshot = old.copy.snapshot(None).unwrap();
     assert_eq!(snapshot.reach.position, Sequence(13));
-    let (own, position) = (snapshot.own, snapshot.reach.position);
+    let own = snapshot.own;
+    let position = snapshot.reach.position;
     new.copy.fill(Fill::Copy { own, position, guilds: snapshot.guilds }).unwrap();
     for guild in snapshot.changed {
         let records = old.copy.records(guild).unwrap().unwrap();
@@ -223,10 +224,12 @@ fn a_former_owner_that_keeps_a_copy_knows_when_guilds_changed_behind_the_checkpo
         owner.copy.commit(Sequence(10));
         owner
     };
-    let (mut new, mut former) = (owner(40), owner(40));
+    let mut new = owner(40);
+    let mut former = owner(40);
 
     let snapshot = new.copy.snapshot(former.copy.reach().as_ref()).unwrap();
-    let (own, position) = (snapshot.own, snapshot.reach.position);
+    let own = snapshot.own;
+    let position = snapshot.reach.position;
     former.copy.begin(Some(&SessionId("a".to_owned())), position).unwrap();
     former.copy.await_commit();
     former.copy.fill(Fill::Copy { own, position, guilds: snapshot.guilds }).unwrap();

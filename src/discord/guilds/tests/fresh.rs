@@ -130,8 +130,10 @@ async fn a_small_guild_that_was_stored_without_its_members_is_shown_as_large() {
         "id": "5", "large": false, "member_count": 4, "members": [member(1, &[])], "presences": [],
     });
 
-    let (with, without) = (Scene::new(PRESENCES, &stored), Scene::new(0, &stored));
-    let (with, without) = (with.now().await, without.now().await);
+    let with = Scene::new(PRESENCES, &stored);
+    let without = Scene::new(0, &stored);
+    let with = with.now().await;
+    let without = without.now().await;
 
     assert_eq!(
         (&with["large"], &with["presences"]),
@@ -166,7 +168,8 @@ async fn channels_threads_and_forums_show_their_last_message() {
     let quoted = json!({"id": "1", "channel_id": "7"});
     scene.take("MESSAGE_CREATE", json!({"a": quoted, "id": "22", "channel_id": "6"}));
     scene.take("MESSAGE_CREATE", json!({"id": "23", "channel_id": "6", "flags": 64}));
-    let (guild, earlier) = (scene.now().await, scene.before(scene.last - 1).await);
+    let guild = scene.now().await;
+    let earlier = scene.before(scene.last - 1).await;
 
     assert_eq!(guild["channels"][0]["last_message_id"], "22");
     assert_eq!(guild["channels"][1]["last_message_id"], "20");
@@ -178,7 +181,8 @@ async fn channels_threads_and_forums_show_their_last_message() {
 async fn threads_are_removed_when_the_bot_loses_sight_of_them() {
     let overwrite = |id, allow, deny| json!({"id": id, "allow": allow, "deny": deny});
     let channel = |id, overwrites: &[Value]| json!({"id": id, "permission_overwrites": overwrites});
-    let (hidden, for_role) = (overwrite("5", "0", "1024"), overwrite("9", "1024", "0"));
+    let hidden = overwrite("5", "0", "1024");
+    let for_role = overwrite("9", "1024", "0");
     let guild = json!({
         "id": "5", "members": [member(1, &["9"])],
         "roles": [{"id": "5", "permissions": "1024"}, {"id": "9", "permissions": "0"}],

@@ -77,7 +77,8 @@ async fn a_guild_is_there_as_soon_as_it_was_taken_and_is_written_by_itself() {
 
 #[tokio::test]
 async fn a_shard_without_any_copy_has_an_empty_ready_until_its_copy_is_closed() {
-    let (data_dir, resumed) = (data_dir(), session("a"));
+    let data_dir = data_dir();
+    let resumed = session("a");
     let copy = Guilds::open(data_dir.path()).shard(SHARD, Some(&resumed), Sequence(10));
     let reader = copy.reader();
     // The copy shows that it lacks guilds after its first piece of work.

@@ -299,7 +299,8 @@ impl GuildCopyWriter {
         let copies = self.copies.values().filter_map(|kept| kept.copy.as_ref());
         let obsolete_bytes: u64 = copies.map(ShardCopy::obsolete_bytes).sum();
         let has_room = self.has_spare_room && obsolete_bytes < OBSOLETE_BYTES_MAX;
-        let (mut next, mut is_rewritten) = (self.cleanup.first(Instant::now(), &ids), false);
+        let mut next = self.cleanup.first(Instant::now(), &ids);
+        let mut is_rewritten = false;
         while let Some(id) = next {
             let has_more = self.write(id, |kept| kept.tidy(&mut is_rewritten, has_room));
             next = self.cleanup.next(Instant::now(), has_more == Some(true));

@@ -16,7 +16,8 @@ impl GuildCopyWriter {
         let mut writer = Self::new(folder, Box::new(|_| Ok(u64::MAX)));
         writer.begin();
         loop {
-            let (began, patience) = (Instant::now(), writer.patience());
+            let began = Instant::now();
+            let patience = writer.patience();
             let mut gathered = Duration::ZERO;
             while !queue.is_urgent() && gathered < GATHERED_FOR && began.elapsed() < patience {
                 if !queue.is_empty() {

@@ -34,7 +34,8 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let (folder, queue) = (TempDir::new().unwrap(), WorkQueue::default());
+        let folder = TempDir::new().unwrap();
+        let queue = WorkQueue::default();
         let free = Arc::new(AtomicU64::new(u64::MAX));
         let shown = Arc::clone(&free);
         let writer = GuildCopyWriter::new(

@@ -115,7 +115,8 @@ fn a_rolling_restart_a_deploy_a_stop_and_notes_send_nothing() {
 
 #[test]
 fn a_first_start_sends_nothing_until_it_makes_no_progress() {
-    let (mut watch, mut view) = (Watch::new(), sample_view(8));
+    let mut watch = Watch::new();
+    let mut view = sample_view(8);
 
     for ready in 0..7 {
         view.health.iter_mut().for_each(|health| {
@@ -291,7 +292,8 @@ fn warnings_leave_two_of_an_hours_ten_messages_to_critical_troubles() {
 #[test]
 fn the_first_present_node_speaks_and_if_possible_one_that_reaches_discord() {
     let cut_off = |node: &str| {
-        let (kind, node) = (PathProblemKind::NoApi, node.to_owned());
+        let kind = PathProblemKind::NoApi;
+        let node = node.to_owned();
         PathProblem { kind, node, peer: None, round_trip_ms: None, others_reach: true }.trouble()
     };
     let speaks = |others: &[&str], troubles: &[Trouble]| {

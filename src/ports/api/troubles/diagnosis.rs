@@ -133,7 +133,8 @@ impl Diagnosis<'_> {
         use TroubleKind as Kind;
         match self {
             Self::NoQuorum { voters, unreached } => {
-                let (reached, needed) = (voters.saturating_sub(unreached.len()), voters / 2 + 1);
+                let reached = voters.saturating_sub(unreached.len());
+                let needed = voters / 2 + 1;
                 let text = format!(
                     "no quorum: this node reaches {reached} of {voters} voters and needs {needed}, so its events wait; \
                      start {}, or repair the network",
@@ -147,7 +148,8 @@ impl Diagnosis<'_> {
                 (Kind::NoCommits, Degraded, text)
             }
             Self::NoLeader { lasted, has_lease } => {
-                let (seconds, effect) = (lasted.as_secs(), without_commits(has_lease));
+                let seconds = lasted.as_secs();
+                let effect = without_commits(has_lease);
                 let text = format!("this node has reached no leader for {seconds} s: {effect}");
                 (Kind::NoLeader, Degraded, text)
             }

@@ -136,7 +136,8 @@ impl TroubleKind {
         use TroubleKind::*;
         let plain =
             KindRules { effects: &[], step: None, shows_error: false, topic: TopicRule::Own };
-        let (of_absence, of_bot) = (plain.topic(TopicRule::Absence), plain.topic(TopicRule::Bot));
+        let of_absence = plain.topic(TopicRule::Absence);
+        let of_bot = plain.topic(TopicRule::Bot);
         let of_shards = plain.topic(TopicRule::Shards).step("See `apolo shards`.");
         match self {
             ClockRefused => of_absence.explains(&[&[Member, NoQuorum, Lost, Silent, LinkDown]]),

@@ -189,7 +189,8 @@ impl ConsumerWorkers {
     }
 
     fn start(self: &Arc<Self>, assigned: AssignedJob) {
-        let (run, cancelled) = (assigned.run, assigned.cancelled.clone());
+        let run = assigned.run;
+        let cancelled = assigned.cancelled.clone();
         let started = self.known().table.start(assigned);
         match started {
             // It ends with the run.
@@ -316,7 +317,8 @@ impl ConsumerConnection<'_> {
         };
         let FinishedJob { job, run, end } = finished;
         let ending = self.workers.finish(job, run, end);
-        let (id, outbox) = (id.map(RawValue::to_owned), self.outbox.clone());
+        let id = id.map(RawValue::to_owned);
+        let outbox = self.outbox.clone();
         // It ends once the outcome is known, or when the node stops.
         tokio::spawn(async move {
             let _place = place;

@@ -35,7 +35,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (table, wake) = (RunTable::default(), Arc::new(Notify::new()));
+        let table = RunTable::default();
+        let wake = Arc::new(Notify::new());
         Self { table, queue: "mail".into(), wake, last: 0 }
     }
 
@@ -62,7 +63,8 @@ impl Fixture {
 
 #[test]
 fn jobs_go_where_most_slots_are_free_and_no_consumer_gets_more_than_it_has() {
-    let (mut fixture, now) = (Fixture::new(), Instant::now());
+    let mut fixture = Fixture::new();
+    let now = Instant::now();
     fixture.serve(ONE, 1);
     fixture.serve(TWO, 3);
 
@@ -77,7 +79,8 @@ fn jobs_go_where_most_slots_are_free_and_no_consumer_gets_more_than_it_has() {
 
 #[test]
 fn a_consumer_that_finishes_takes_no_slot_from_the_others() {
-    let (mut fixture, now) = (Fixture::new(), Instant::now());
+    let mut fixture = Fixture::new();
+    let now = Instant::now();
     fixture.serve(ONE, 2);
     let runs = [fixture.start().unwrap(), fixture.start().unwrap()];
     fixture.told(ONE, now);
@@ -95,7 +98,8 @@ fn a_consumer_that_finishes_takes_no_slot_from_the_others() {
 
 #[test]
 fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() {
-    let (mut fixture, now) = (Fixture::new(), Instant::now());
+    let mut fixture = Fixture::new();
+    let now = Instant::now();
     fixture.serve(ONE, 3);
     let [kept, lost] = [fixture.start().unwrap(), fixture.start().unwrap()];
     fixture.told(ONE, now);
@@ -120,7 +124,8 @@ fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() 
 
 #[test]
 fn the_time_limit_begins_when_the_job_is_sent() {
-    let (mut fixture, now) = (Fixture::new(), Instant::now());
+    let mut fixture = Fixture::new();
+    let now = Instant::now();
     fixture.serve(ONE, 1);
     let run = fixture.start().unwrap();
     assert_eq!(fixture.table.due(run), None);
@@ -133,7 +138,8 @@ fn the_time_limit_begins_when_the_job_is_sent() {
 
 #[test]
 fn a_job_that_is_cancelled_before_it_is_sent_is_never_sent() {
-    let (mut fixture, now) = (Fixture::new(), Instant::now());
+    let mut fixture = Fixture::new();
+    let now = Instant::now();
     fixture.serve(ONE, 1);
     let run = fixture.start().unwrap();
 

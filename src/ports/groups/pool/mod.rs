@@ -234,7 +234,8 @@ impl Pool {
     /// Stops giving events to a consumer. It may finish the events that it has.
     pub(crate) fn drain(&mut self, id: ConsumerId, now: Instant) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
-        let (group, unsent) = (consumer.group.clone(), consumer.backlog.take_unsent());
+        let group = consumer.group.clone();
+        let unsent = consumer.backlog.take_unsent();
         self.forget(id, &group, now);
         // If this was the last consumer of an optional group, the unsent events are dropped, and not counted as missed.
         if self.required.contains(&group) || self.present(&group).is_some() {
@@ -273,7 +274,8 @@ impl Pool {
             }
             // The event belongs to a shard that no longer runs here, so the shard's next owner offers it again. If it
             // was handled here already, this consumer has missed it.
-            let (number, was_handled) = (handed.offer.number, handed.offer.is_handled());
+            let number = handed.offer.number;
+            let was_handled = handed.offer.is_handled();
             consumer.backlog.remove(number);
             late += u64::from(was_handled);
         };

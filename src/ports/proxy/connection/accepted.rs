@@ -63,7 +63,8 @@ impl GatewayConnection<'_> {
 
     /// Whether this is a good moment to take the claim from another client of the start. Its calls would end.
     pub(in crate::proxy) fn may_displace(&self, process: &BotProcess) -> bool {
-        let (gateway, wanted) = (self.gateway, process.bot_shard);
+        let gateway = self.gateway;
+        let wanted = process.bot_shard;
         let claims = gateway.relay.claims();
         matches!(gateway.can_serve(process), Ok(true))
             && !gateway.supervised.is_superseded(self.accepted.start, wanted, &claims)

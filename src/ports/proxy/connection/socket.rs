@@ -58,8 +58,8 @@ impl BotSocket {
         compression: Compression,
     ) -> (Self, impl Future<Output = !>) {
         let (sink, stream) = socket.split();
-        let ((frames, incoming), (outgoing, to_write)) =
-            (mpsc::channel(INCOMING_MAX), mpsc::unbounded_channel());
+        let (frames, incoming) = mpsc::channel(INCOMING_MAX);
+        let (outgoing, to_write) = mpsc::unbounded_channel();
         let disconnected = CancellationToken::new();
         let answers = PingAnswers::default();
         let heard = answers.clone();
@@ -206,7 +206,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_announced_end_is_no_crash_unless_the_process_has_gone_on() {
-        let (last, usual) = (r#"{"op":1,"d":7,"ends":true}"#, r#"{"op":1,"d":8}"#);
+        let last = r#"{"op":1,"d":7,"ends":true}"#;
+        let usual = r#"{"op":1,"d":8}"#;
         for (texts, ends_after) in [([usual, last], Some(7)), ([last, usual], None)] {
             let (mut socket, mut bot) = connect();
             for text in texts {

@@ -62,7 +62,8 @@ impl Library {
         if self != Self::DiscordJs {
             return None;
         }
-        let (guild, data) = (guild?, data?);
+        let guild = guild?;
+        let data = data?;
         match name {
             "CHANNEL_CREATE" | "THREAD_CREATE" if is_redelivered => {
                 Some(format!(r#"{{"id":"{guild}","threads":[{data}]}}"#))

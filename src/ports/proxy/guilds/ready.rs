@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn ready_keeps_what_discord_says_and_tells_this_session() {
         let discords = r#"{"v":9,"user":{"id":"1","new":[1.0]},"session_id":"discords","shard":[3,16],"application":{"id":"2"},"unheard_of":{}}"#;
-        let (session, url) = ("own".to_owned(), "ws://here".to_owned());
+        let session = "own".to_owned();
+        let url = "ws://here".to_owned();
         let ready = Ready {
             discords: discords.to_owned(),
             session,

@@ -46,7 +46,8 @@ pub struct BotMessages {
 impl BotMessages {
     /// Starts to take the messages of other nodes. The residents of `options` are replaced by this node's processes.
     pub fn new(options: ipc::Options, lease: OwnLease) -> Self {
-        let (me, states) = (options.me, options.states.clone());
+        let me = options.me;
+        let states = options.states.clone();
         let mailboxes = Arc::new(Mailboxes { me, lease, states, by_session: Mutex::default() });
         for (name, is_idempotent) in [(ONCE, false), (IDEMPOTENT, true)] {
             let mailboxes = Arc::clone(&mailboxes);
@@ -90,8 +91,8 @@ impl BotMessages {
         to: Receivers,
         message: OutgoingMessage,
     ) -> Result<String, Problem> {
-        let (name, options) =
-            (if message.is_idempotent { IDEMPOTENT } else { ONCE }, message.options);
+        let name = if message.is_idempotent { IDEMPOTENT } else { ONCE };
+        let options = message.options;
         let explain = |target, error: IpcError| problem(&self.state(), target, &message, &error);
         match to {
             Receivers::One(target) => {

@@ -77,7 +77,8 @@ impl Outbox {
         let (answer, answered) = oneshot::channel();
         let mut waiting = self.waiting.lock().unpoisoned();
         waiting.last_call += 1;
-        let (id, at) = (waiting.last_call, call.sent_at.0);
+        let id = waiting.last_call;
+        let at = call.sent_at.0;
         waiting.calls.insert(id, answer);
         drop(waiting);
         let kind = if call.kind == MessageKind::Broadcast { "broadcast" } else { "request" };

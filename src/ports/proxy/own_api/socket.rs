@@ -62,7 +62,8 @@ pub(in crate::proxy) async fn serve(gateway: &GatewayPort, stream: TokioIo<Upgra
     let limits = Limits::default().max_payload_len(Some(MESSAGE_BYTES_MAX));
     let socket = ServerBuilder::new().config(Config::default().frame_size(usize::MAX));
     let (mut sink, mut stream) = socket.limits(limits).serve(stream).split();
-    let (outbox, ended) = (Arc::new(Outbox::default()), CancellationToken::new());
+    let outbox = Arc::new(Outbox::default());
+    let ended = CancellationToken::new();
     outbox.push(format_args!(r#"{{"type":"hello"}}"#));
     let connection = ProcessConnection {
         gateway,
@@ -114,10 +115,11 @@ impl<'a> ProcessConnection<'a> {
     /// Returns why the connection ends.
     async fn read(mut self, stream: &mut SplitStream<Socket>) -> &'static str {
         let messages = &self.gateway.messages;
-        let (mut checks, mut leaving) =
-            (interval(CHECK_EVERY), messages.leaving.cancelled().boxed().fuse());
+        let mut checks = interval(CHECK_EVERY);
+        let mut leaving = messages.leaving.cancelled().boxed().fuse();
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut heard, mut had_lease) = (Instant::now(), Instant::now());
+        let mut heard = Instant::now();
+        let mut had_lease = Instant::now();
         loop {
             tokio::select! {
                 biased;
@@ -155,7 +157,8 @@ impl<'a> ProcessConnection<'a> {
 
     fn take(&mut self, line: &str) {
         let frame = ProcessFrame::read(line);
-        let (id, gateway) = (frame.as_ref().ok().and_then(|frame| frame.id), self.gateway);
+        let id = frame.as_ref().ok().and_then(|frame| frame.id);
+        let gateway = self.gateway;
         match frame.and_then(ProcessFrame::request) {
             Ok(ProcessRequest::Send(to, message)) => {
                 self.begin(id, line.len(), gateway.messages.send(to, message))

@@ -169,7 +169,8 @@ pub(super) struct LentBody<B> {
 }
 
 pub(super) fn lend<B: Body>(body: B) -> (BodyLoan<B>, LentBody<B>) {
-    let (size, is_empty) = (body.size_hint(), body.is_end_stream());
+    let size = body.size_hint();
+    let is_empty = body.is_end_stream();
     let shared = Arc::new(Mutex::new(Some(body)));
     (
         BodyLoan(Arc::clone(&shared)),

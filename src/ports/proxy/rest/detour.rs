@@ -132,7 +132,8 @@ impl DetourServer {
         let request = self.request(head, receiver)?;
         let (head, body) = match self.forward.send(request).await {
             Ok(answer) => {
-                let (status, headers) = (answer.status().as_u16(), listed(answer.headers()));
+                let status = answer.status().as_u16();
+                let headers = listed(answer.headers());
                 let has_body = !answer.body().is_end_stream();
                 (AnswerHead::Answered { status, headers, has_body }, answer.into_body())
             }
@@ -234,7 +235,8 @@ mod tests {
     #[test]
     fn messages_have_the_bytes_that_other_versions_read() {
         let headers = || vec![("a".to_owned(), b"b".to_vec())];
-        let (method, target) = ("GET".to_owned(), "/".to_owned());
+        let method = "GET".to_owned();
+        let target = "/".to_owned();
         let request =
             RequestHead { method, target, headers: headers(), is_bot: true, has_body: false };
         let answer = AnswerHead::Answered { status: 200, headers: headers(), has_body: true };

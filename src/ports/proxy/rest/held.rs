@@ -25,7 +25,8 @@ impl Rest {
     /// Answers a request with the token of a held command.
     pub(super) async fn answer_held(&self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let (segments, body) = (segments(&head.uri), Body::wrap(ForwardedBody::new(body)));
+        let segments = segments(&head.uri);
+        let body = Body::wrap(ForwardedBody::new(body));
         HeldCommands::answer(self.port.held.as_ref(), &head, &segments, body).await.map(Body::from)
     }
 }

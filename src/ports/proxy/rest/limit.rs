@@ -79,7 +79,8 @@ impl Rest {
             None => Some(Caller::Anonymous),
         };
         // 1. Read a small JSON body, because some limits apply only to certain fields.
-        let (unit, mut request) = (wait_unit(request.uri()), request.map(ForwardedBody::new));
+        let unit = wait_unit(request.uri());
+        let mut request = request.map(ForwardedBody::new);
         let kind = request.headers().get(header::CONTENT_TYPE);
         let is_json = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
         if is_json

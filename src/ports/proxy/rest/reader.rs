@@ -48,7 +48,8 @@ async fn read(rest: Arc<Rest>, path: String) -> Result<(StatusCode, Bytes), Stri
     let token = HeaderValue::try_from(format!("Bot {}", rest.token.expose()));
     let mut token = token.expect("a token is printable");
     token.set_sensitive(true);
-    let (deadline, mut pause) = (Instant::now() + PERMIT_WITHIN, PAUSE_MIN);
+    let deadline = Instant::now() + PERMIT_WITHIN;
+    let mut pause = PAUSE_MIN;
     loop {
         let request =
             Request::get(format!("/api/v10/{path}")).header(header::AUTHORIZATION, token.clone());

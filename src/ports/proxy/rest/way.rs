@@ -58,7 +58,8 @@ impl Rest {
         request: BotRequest,
     ) -> Result<Answer, Box<BotRequest>> {
         let (head, body) = request.into_parts();
-        let (has_body, began) = (!body.is_end_stream(), Instant::now());
+        let has_body = !body.is_end_stream();
+        let began = Instant::now();
         let (loan, lent) = lend(body);
         let mut sending =
             pin!(self.forward.send(Request::from_parts(head.clone(), ForwardedBody::new(lent))));

@@ -110,7 +110,8 @@ impl Calls {
         if before.as_ref().is_some_and(|commands| commands.awaits_leave) {
             self.hidden.insert(guild);
         }
-        let (first_at, last) = (before.map_or(now, |commands| commands.first_at), frame.to_owned());
+        let first_at = before.map_or(now, |commands| commands.first_at);
+        let last = frame.to_owned();
         self.commanded.insert(guild, VoiceCommands { first_at, last, awaits_leave: false });
         if state.channel_id.is_some() {
             self.joined.insert(guild);
@@ -138,7 +139,8 @@ impl Calls {
         arrived: Instant,
     ) -> CallVerdict {
         let Some(state) = own_state(data, bot) else { return CallVerdict::Show };
-        let (is_in_call, is_hidden) = (state.channel_id.is_some(), self.hidden.contains(&guild));
+        let is_in_call = state.channel_id.is_some();
+        let is_hidden = self.hidden.contains(&guild);
         if self.may_be_new
             && let Some(commands) = self.commanded.get_mut(&guild)
         {
@@ -275,7 +277,8 @@ mod tests {
 
     #[test]
     fn a_new_process_neither_sees_the_call_of_an_earlier_one_nor_its_end() {
-        let (mut calls, now) = (Calls::default(), Instant::now());
+        let mut calls = Calls::default();
+        let now = Instant::now();
 
         assert_eq!(calls.guild(GUILD, &guild(), "7").as_deref(), Some(r#"{"voice_states":[]}"#));
         assert_eq!(calls.command(GUILD, JOIN, now), Some(false));
@@ -293,7 +296,8 @@ mod tests {
 
     #[test]
     fn a_join_is_repeated_once_if_that_of_an_earlier_process_comes_only_after_it() {
-        let (mut calls, before) = (Calls { may_be_new: true, ..Calls::default() }, Instant::now());
+        let mut calls = Calls { may_be_new: true, ..Calls::default() };
+        let before = Instant::now();
         let after = before + std::time::Duration::from_secs(1);
         calls.command(GUILD, JOIN, after);
 

@@ -171,7 +171,8 @@ impl MemberAnswers {
         let (requests, mut asked) =
             mpsc::channel::<(GuildId, String, Option<Counted>)>(MEMBER_REQUESTS_MAX);
         let (answers, chunks) = mpsc::channel(1);
-        let (own, lists) = (commands.clone(), old_lists.clone());
+        let own = commands.clone();
+        let lists = old_lists.clone();
         let task = tokio::spawn(async move {
             while let Some((guild, frame, _awaited)) = asked.recv().await {
                 let current = |data| MemberChunk { data, _old_list: None };

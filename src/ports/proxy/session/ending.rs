@@ -72,7 +72,8 @@ impl Drop for StoppedEvents {
 impl BotSession<'_, '_> {
     /// Notices that the process is about to end, and reports when it has handled its events.
     pub(super) fn follow_ending(&mut self) {
-        let (ending, session) = (&self.gateway.ending.0, &self.claim.process.session);
+        let ending = &self.gateway.ending.0;
+        let session = &self.claim.process.session;
         self.life.follow_ending(ending.borrow().contains_key(session));
         if self.life.is_ending() && self.progress.has_handled_all(Instant::now()) {
             ending.send_modify(|all| {
@@ -104,7 +105,8 @@ impl BotSession<'_, '_> {
     /// dispatch file. Also `None` while a displaced process could take over again, because the old code may well handle
     /// that event.
     pub(super) fn hangs_after(&self) -> Option<u64> {
-        let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
+        let claims = self.gateway.relay.claims();
+        let own = self.claim.process.bot_shard;
         let mut displaced =
             claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Fallback);
         if !self.is_hung() || displaced.any(|claim| claim.process.bot_shard.excludes(own)) {

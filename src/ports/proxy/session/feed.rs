@@ -176,9 +176,10 @@ impl ShardFeed {
     /// Tells the owner how far the process has come.
     pub(super) fn acknowledge(&mut self, now: Instant) {
         let Some(channel) = &mut self.channel else { return };
-        let (written, handled) = (self.written, self.handled);
-        let (singles, credit) =
-            (std::mem::take(&mut self.singles), std::mem::take(&mut channel.credit));
+        let written = self.written;
+        let handled = self.handled;
+        let singles = std::mem::take(&mut self.singles);
+        let credit = std::mem::take(&mut channel.credit);
         channel.told = LastAcknowledgement { written, handled, at: now };
         channel.outlet.send(ToOwner::Acknowledge(Acknowledgement {
             written,

@@ -137,8 +137,8 @@ impl BotSession<'_, '_> {
         data: &str,
         now: Instant,
     ) -> bool {
-        let (interactions, waited) =
-            (&self.gateway.interactions, Duration::from_millis(event.waited_ms.into()));
+        let interactions = &self.gateway.interactions;
+        let waited = Duration::from_millis(event.waited_ms.into());
         self.gateway.held.is_some()
             && event.is_repeated
             && interactions.age(data, waited, now) + interactions.clock().error() >= HELD_AFTER

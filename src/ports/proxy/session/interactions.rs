@@ -77,7 +77,8 @@ impl InteractionFilter {
         interactions: &Interactions,
     ) -> bool {
         let waited = Duration::from_millis(event.waited_ms.into());
-        let (age, session) = (interactions.age(data, waited, now), now.duration_since(self.began));
+        let age = interactions.age(data, waited, now);
+        let session = now.duration_since(self.began);
         let may_be_answered = event.is_repeated && self.follows_loss;
         waited > ANSWERABLE_FOR
             || age > session.max(ANSWERABLE_FOR)
@@ -92,7 +93,8 @@ mod tests {
 
     /// Asks a session of this age about an interaction of this age. By the machine's clock, it is years old.
     fn is_dropped(event: &WaitingEvent, age_ms: u64, session_ms: u64, follows_loss: bool) -> bool {
-        let (began, interactions) = (Instant::now(), Interactions::default());
+        let began = Instant::now();
+        let interactions = Interactions::default();
         let now = began + Duration::from_millis(session_ms);
         interactions.clock().observe_live(age_ms << 22, now);
         let filter = InteractionFilter::new(began, follows_loss);
@@ -101,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_node_that_knows_nothing_of_discords_time_drops_only_what_may_have_been_answered() {
-        let (first, now) = (event("INTERACTION_CREATE", 1), Instant::now());
+        let first = event("INTERACTION_CREATE", 1);
+        let now = Instant::now();
         let repeated = WaitingEvent { is_repeated: true, ..first.clone() };
         let filter = InteractionFilter::new(now, true);
 
@@ -124,7 +127,8 @@ mod tests {
 
     #[test]
     fn only_an_interaction_from_well_before_the_start_of_a_new_process_has_waited() {
-        let (began, second) = (Instant::now(), Duration::from_secs(1));
+        let began = Instant::now();
+        let second = Duration::from_secs(1);
         let has_waited = |filter: InteractionFilter, waited_ms| {
             let event = WaitingEvent { waited_ms, ..event("INTERACTION_CREATE", 1) };
             filter.has_waited(&event, "{}", began + second, &Interactions::default())

@@ -157,7 +157,8 @@ impl<T> Journal<T> {
     }
 
     fn note(&mut self, event: T, was_sent: bool) {
-        let (position, sequence) = (self.position, self.sequence);
+        let position = self.position;
+        let sequence = self.sequence;
         self.open.push_back(Entry { position, sequence, was_sent, event });
     }
 
@@ -183,7 +184,8 @@ impl<T> Journal<T> {
 
     /// When the next ping is due.
     pub(super) fn next_ping(&self) -> Instant {
-        let (asked, at) = (self.asked, self.asked_at);
+        let asked = self.asked;
+        let at = self.asked_at;
         if self.unanswered.len() >= UNANSWERED_MAX {
             return at + BEHIND_PING_EVERY;
         }

@@ -58,7 +58,8 @@ pub(super) struct PreparedEvent<'a> {
 
 impl ProcessKnowledge {
     pub(super) fn new(library: Library, intents: IntentFilter, calls: Calls) -> Self {
-        let (guilds, channels) = (KnownGuilds::default(), CachedChannels::of(library));
+        let guilds = KnownGuilds::default();
+        let channels = CachedChannels::of(library);
         Self { bot: String::new(), library, intents, guilds, channels, calls }
     }
 
@@ -199,7 +200,8 @@ impl ProcessKnowledge {
         data: &'a str,
         now: Instant,
     ) -> PreparedEvent<'a> {
-        let (name, guild) = (event.name.as_str(), event.guild);
+        let name = event.name.as_str();
+        let guild = event.guild;
         let mut prepared = PreparedEvent::default();
         if name == "READY" {
             prepared.before =
@@ -325,7 +327,8 @@ mod tests {
 
     #[test]
     fn a_new_session_at_discord_shows_only_as_one_leave_for_each_missing_guild() {
-        let (mut process, left) = (process(Library::Others), r#"{"id":"5"}"#);
+        let mut process = process(Library::Others);
+        let left = r#"{"id":"5"}"#;
 
         let ready = prepare(&mut process, "READY", r#"{"guilds":[]}"#);
 
@@ -349,7 +352,8 @@ mod tests {
 
     #[test]
     fn an_unknown_library_identifies_again_instead_of_getting_an_outage_or_a_leave() {
-        let (same, without) = (r#"{"guilds":[{"id":"5"}]}"#, r#"{"guilds":[]}"#);
+        let same = r#"{"guilds":[{"id":"5"}]}"#;
+        let without = r#"{"guilds":[]}"#;
         let mut process = process(Library::Unknown);
         assert_eq!(prepare(&mut process, "READY", same).before, [], "it still awaits the guild");
         assert_eq!(prepare(&mut process, "READY", without).before, [Effect::EndSession]);
@@ -365,7 +369,8 @@ mod tests {
 
     #[test]
     fn an_unknown_library_gets_only_the_outages_that_discord_has_sent() {
-        let (mut process, outage) = (process(Library::Unknown), unavailable(GUILD).to_string());
+        let mut process = process(Library::Unknown);
+        let outage = unavailable(GUILD).to_string();
         assert_eq!(process.postpone_guilds(&[ShardId(0)], ShardTotal::ONE), []);
 
         for _ in 0..2 {

@@ -92,7 +92,8 @@ impl Loads {
             return pending().await;
         };
         let Some((guilds, future)) = reading.as_mut() else { return pending().await };
-        let (data, guilds) = (future.await, std::mem::take(guilds));
+        let data = future.await;
+        let guilds = std::mem::take(guilds);
         *reading = None;
         if data.is_none() {
             info!(
@@ -119,11 +120,9 @@ impl Loads {
         };
         let batch: Vec<_> = load.unread.drain(..BATCH.min(load.unread.len())).collect();
         if !batch.is_empty() {
-            let (guilds, relay, shard) = (
-                batch.iter().map(|(guild, _)| *guild).collect(),
-                relay.clone(),
-                set.key(load.shard),
-            );
+            let guilds = batch.iter().map(|(guild, _)| *guild).collect();
+            let relay = relay.clone();
+            let shard = set.key(load.shard);
             let has_unheard = intents.unheard_parts().next().is_some();
             let changed: Vec<usize> = (0..batch.len())
                 .filter(|nth| has_unheard && Some(batch[*nth].1) != load.unchanged)
@@ -191,7 +190,8 @@ impl BotSession<'_, '_> {
         self.await_listeners(Instant::now());
         self.start_loaded();
         traffic::began("identified");
-        let (bot_shard, took_ms) = (self.claim.process.bot_shard, self.began.elapsed().as_millis());
+        let bot_shard = self.claim.process.bot_shard;
+        let took_ms = self.began.elapsed().as_millis();
         info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
         for command in std::mem::take(&mut self.connection.commands) {
             self.command(command);
@@ -205,7 +205,8 @@ impl BotSession<'_, '_> {
             && self.progress.journal().unanswered_for(socket.received_at) >= PONGS_WITHIN
             && socket.answers.note_ignored_pings()
         {
-            let (bot_shard, library) = (self.claim.process.bot_shard, &self.claim.process.library);
+            let bot_shard = self.claim.process.bot_shard;
+            let library = &self.claim.process.library;
             warn!(%bot_shard, library, "the bot's library answers no WebSocket ping, so it gets no guilds and no events; see docs/other-libraries.md");
         }
     }
@@ -259,7 +260,8 @@ impl BotSession<'_, '_> {
             return Ok(());
         }
         self.loads.other_ready = None;
-        let (state, mut guilds) = (self.gateway.relay.state(), Vec::new());
+        let state = self.gateway.relay.state();
+        let mut guilds = Vec::new();
         for (shard, listing) in &listings {
             match listing {
                 Some(listing) => guilds.extend(listing.guilds.iter().map(|guild| guild.guild)),
@@ -345,7 +347,8 @@ impl BotSession<'_, '_> {
     fn begin_load(&mut self) -> bool {
         let Some((shard, listing)) = self.subscriptions.next_listing() else {
             if self.life.phase() == Phase::Loading {
-                let (left_out, shards) = (self.left_out(), self.shards);
+                let left_out = self.left_out();
+                let shards = self.shards;
                 let outages = self.knowledge.postpone_guilds(&left_out, shards);
                 self.apply(outages);
                 self.life.wrote_guilds(self.progress.journal().position());

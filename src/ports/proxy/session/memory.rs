@@ -72,7 +72,8 @@ impl BotSession<'_, '_> {
     }
 
     pub(super) fn into_memory(self) -> ProcessMemory {
-        let (bot_shard, shards) = (self.claim.process.bot_shard, self.shards);
+        let bot_shard = self.claim.process.bot_shard;
+        let shards = self.shards;
         match self.life.left_claim_in() {
             Some(Phase::Listing { .. }) => ProcessMemory::Empty,
             Some(_) => ProcessMemory::Known(Box::new(KnownProcess {

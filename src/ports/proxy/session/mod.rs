@@ -172,7 +172,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
         resumed_at: Option<u64>,
         memory: ProcessMemory,
     ) -> Self {
-        let (gateway, now) = (connection.gateway, Instant::now());
+        let gateway = connection.gateway;
+        let now = Instant::now();
         let state = gateway.relay.state();
         let shards = state.cluster_config().map_or(ShardTotal::ONE, |config| config.total);
         let is_resumed = claim.origin == ClaimOrigin::Resumed;
@@ -267,15 +268,16 @@ impl<'a, 'c> BotSession<'a, 'c> {
     async fn deliver(&mut self) -> Interruption {
         let mut changes = self.gateway.relay.claim_changes();
         changes.mark_changed();
-        let (mut states, mut endings) =
-            (self.gateway.relay.state_changes(), self.gateway.ending.changes());
+        let mut states = self.gateway.relay.state_changes();
+        let mut endings = self.gateway.ending.changes();
         let stopped = when_woken(self.connection.accepted.stop.cancelled());
         tokio::pin!(stopped);
         loop {
             // 1. Wait for something to do.
             let gets_members = self.progress.has_room()
                 && !matches!(self.life.phase(), Phase::Listing { .. } | Phase::Ready { .. });
-            let (was_idle, mut is_check) = (std::mem::take(&mut self.is_idle), false);
+            let was_idle = std::mem::take(&mut self.is_idle);
+            let mut is_check = false;
             let done = tokio::select! {
                 biased;
                 () = &mut stopped => Err(Interruption::Disconnected(BotDisconnect::Stopping)),
@@ -349,7 +351,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.advance_phase()?;
         self.write_unless_overtaken();
         if self.needs_new_ready {
-            let (bot_shard, library) = (self.claim.process.bot_shard, &self.claim.process.library);
+            let bot_shard = self.claim.process.bot_shard;
+            let library = &self.claim.process.library;
             info!(%bot_shard, library, "a process of the bot needs its guilds anew, so it has to identify again; its events wait");
             return Err(Interruption::Invalid);
         }
@@ -441,7 +444,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
 
     fn check_periodically(&mut self) -> Result<(), Interruption> {
         self.check_interval.reset_at(self.gateway.relay.beat().next(CHECK_EVERY));
-        let (now, state) = (Instant::now(), self.gateway.relay.state());
+        let now = Instant::now();
+        let state = self.gateway.relay.state();
         self.life.follow_lease(!self.fence.is_down(), now)?;
         if self.progress.journal().is_silent(now) {
             return Err(Interruption::Disconnected(SILENT));

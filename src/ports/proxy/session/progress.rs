@@ -170,7 +170,8 @@ impl ReadProgress {
     /// A ping, if one is due. An urgent one is due whenever something was written since the last one.
     pub(super) fn ping(&mut self, is_urgent: bool, now: Instant) -> Option<[u8; 8]> {
         let ping = self.journal.ping(now, is_urgent)?;
-        let (position, written_bytes) = (self.journal.position(), self.written_bytes);
+        let position = self.journal.position();
+        let written_bytes = self.written_bytes;
         // Only a ping after new bytes is recorded, because the answer to any other ping makes no more room.
         if self.pinged_bytes() < written_bytes {
             let follows_guild = self.pinged_bytes() < self.guilds_end;
@@ -290,8 +291,8 @@ mod tests {
 
     #[test]
     fn a_process_that_is_a_megabyte_behind_gets_more_when_it_answers_a_ping() {
-        let (now, data) =
-            (Instant::now(), " ".repeat((UNREAD_BYTES_MAX / PINGS_IN_WINDOW) as usize));
+        let now = Instant::now();
+        let data = " ".repeat((UNREAD_BYTES_MAX / PINGS_IN_WINDOW) as usize);
         let mut progress = ReadProgress::after(0, now);
         let pings = [(); 4].map(|()| progress.own("GUILD_CREATE", &data, now).ping.unwrap());
 
@@ -305,7 +306,8 @@ mod tests {
     #[test]
     fn only_guilds_that_are_read_quickly_make_room_for_more_guilds() {
         let has_room_after = |name| {
-            let (now, data) = (Instant::now(), " ".repeat(GUILD_BYTES_MIN as usize));
+            let now = Instant::now();
+            let data = " ".repeat(GUILD_BYTES_MIN as usize);
             let mut progress = ReadProgress::after(0, now);
             let ping = progress.event(written(1), name, &data, now).ping;
             let ping = ping.or_else(|| progress.ping(true, now)).unwrap();

@@ -53,7 +53,8 @@ impl BotSession<'_, '_> {
         if let Some(end) = self.life.follow_wait(facts, now) {
             self.subscriptions.events_wait = false;
             if end != WaitEnd::Ready {
-                let (bot_shard, is_late) = (self.claim.process.bot_shard, end == WaitEnd::Late);
+                let bot_shard = self.claim.process.bot_shard;
+                let is_late = end == WaitEnd::Late;
                 info!(%bot_shard, is_late, "a process of the bot gets its events before it is ready");
             }
         }
@@ -94,7 +95,8 @@ impl BotSession<'_, '_> {
 
     /// Whether a process that this one has displaced is still there.
     pub(super) fn has_predecessor(&self) -> bool {
-        let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
+        let claims = self.gateway.relay.claims();
+        let own = self.claim.process.bot_shard;
         let mut displaced =
             claims.waiting().iter().filter(|claim| claim.request == ClaimRequest::Fallback);
         displaced.any(|claim| claim.process.bot_shard.excludes(own))

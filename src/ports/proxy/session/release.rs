@@ -41,7 +41,8 @@ const RESUMABLE_BESIDE_SPARE_FOR: Duration = Duration::from_secs(2);
 impl BotSession<'_, '_> {
     /// Carries out the steps that an interruption calls for. The session continues only after it has handed over.
     pub(super) async fn end(&mut self, interruption: Interruption) -> ControlFlow<SessionResult> {
-        let (journal, bot_shard) = (self.progress.journal(), self.claim.process.bot_shard);
+        let journal = self.progress.journal();
+        let bot_shard = self.claim.process.bot_shard;
         let facts = EndFacts {
             hangs_after: self.hangs_after(),
             has_unhandled: journal.unhandled().next().is_some(),
@@ -113,8 +114,8 @@ impl BotSession<'_, '_> {
     async fn close_broken(&mut self, end: BotDisconnect) {
         let bot_shard = self.claim.process.bot_shard;
         warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
-        let (events, backlogs) =
-            (self.progress.journal().unhandled().count(), self.gateway.relay.backlogs());
+        let events = self.progress.journal().unhandled().count();
+        let backlogs = self.gateway.relay.backlogs();
         if events > 0 && !backlogs.forbids_repeats() {
             warn!(%bot_shard, events, "a new process gets the last events again, and may answer them twice; `--repeats off` drops them instead");
         }
@@ -148,7 +149,8 @@ impl BotSession<'_, '_> {
     /// keeps the claim until the process resumes, another process or client takes over, or the time is up. `gone_at` is
     /// set if the process itself has broken the connection.
     async fn wait_for_return(&mut self, departure: Departure, gone_at: Option<Instant>) {
-        let (broken, mut changes) = (Instant::now(), self.gateway.relay.claim_changes());
+        let broken = Instant::now();
+        let mut changes = self.gateway.relay.claim_changes();
         self.report(ClaimChange::Broken);
         loop {
             let within = match self.demand() {
@@ -348,7 +350,8 @@ impl BotSession<'_, '_> {
     /// Sends `last` to the owners that have not got it yet. Returns whether all owners have confirmed it.
     fn tell_owners(&mut self, last: LastMessage) -> bool {
         let relay = &self.gateway.relay;
-        let (state, is_stopping) = (relay.state(), self.connection.accepted.stop.is_cancelled());
+        let state = relay.state();
+        let is_stopping = self.connection.accepted.stop.is_cancelled();
         // A node stops its own shards first, and they have had their acknowledgements.
         let has_stopped = |shard: ShardId| {
             is_stopping

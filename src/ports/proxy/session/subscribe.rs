@@ -59,7 +59,8 @@ impl OldCallServers {
         let keys: BTreeSet<ShardId> =
             own.map(|guild| old.set.key(shard_for_guild(*guild, old.config.total))).collect();
         for key in keys {
-            let (relay, servers) = (relay.clone(), self.sender.clone());
+            let relay = relay.clone();
+            let servers = self.sender.clone();
             self.tasks.spawn(async move { relay.voice_servers(key, bot_shard, servers).await });
         }
     }
@@ -69,7 +70,8 @@ impl BotSession<'_, '_> {
     /// Subscribes at the owners that this state shows.
     pub(super) fn follow_owners(&mut self, state: &State) {
         self.follow_switch(state);
-        let (relay, set) = (&self.gateway.relay, self.set);
+        let relay = &self.gateway.relay;
+        let set = self.set;
         let owner_of = |shard: ShardId| state.shards().get(&shard).and_then(Shard::assignment);
         let open = |owner, shard, subscribe, replies| {
             relay.open(owner, set.key(shard), Request::Subscribe(subscribe), replies)
@@ -105,7 +107,8 @@ impl BotSession<'_, '_> {
             OwnerUpdate::Held(shard, event) => self.take_held(shard, event),
             OwnerUpdate::NeedsAcknowledgement => self.settle_read(),
             OwnerUpdate::Moves(shard) => {
-                let (relay, key) = (&self.gateway.relay, self.set.key(shard));
+                let relay = &self.gateway.relay;
+                let key = self.set.key(shard);
                 let request = Request::Continue(bot_shard, self.claim.epoch);
                 self.subscriptions
                     .reopen(shard, |owner, replies| relay.open(owner, key, request, replies));

@@ -38,10 +38,12 @@ impl BotSession<'_, '_> {
                 self.subscriptions.next_early_event().or_else(|| self.subscriptions.next_event())
         {
             let payload = Event::undecoded(event.name.clone(), event.raw.clone());
-            let (data, now) = (payload.data().unwrap_or("null"), Instant::now());
+            let data = payload.data().unwrap_or("null");
+            let now = Instant::now();
             let is_useless = payload.name() == "INTERACTION_CREATE"
                 && self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions);
-            let (position, is_early) = (event.position, event.is_early);
+            let position = event.position;
+            let is_early = event.is_early;
             self.passed_on.push(WrittenEvent { shard, position, is_early });
             if !is_useless {
                 self.share(shard, || UpdateContent::Event(event.clone()));

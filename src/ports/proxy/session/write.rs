@@ -95,7 +95,8 @@ impl BotSession<'_, '_> {
 
     /// Passes a shard's update on to the extra clients of the process's start.
     pub(super) fn share(&self, shard: ShardId, content: impl Fn() -> UpdateContent) {
-        let (source, shards) = (self.claim.process.bot_shard, self.shards);
+        let source = self.claim.process.bot_shard;
+        let shards = self.shards;
         if let Some(client) = &self.connection.client {
             let update = SharedUpdate { source, shard, shards, content: content() };
             self.gateway.supervised.share(&client.role, &update);
@@ -163,9 +164,10 @@ impl BotSession<'_, '_> {
             return self.progress.pass_over(written);
         }
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
-        let (name, data) = (payload.name(), payload.data().unwrap_or("null"));
-        let (is_interaction, interactions) =
-            (name == "INTERACTION_CREATE", &self.gateway.interactions);
+        let name = payload.name();
+        let data = payload.data().unwrap_or("null");
+        let is_interaction = name == "INTERACTION_CREATE";
+        let interactions = &self.gateway.interactions;
         let is_waiting =
             is_interaction && self.interactions.has_waited(&event, data, now, interactions);
         if is_interaction

@@ -222,7 +222,8 @@ impl SupervisedConnections {
     #[must_use]
     pub fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
         self.note_signal(shard, Instant::now());
-        let (bar, mut bars) = (Arc::new(ClaimBar { shard, start }), self.bars.lock().unpoisoned());
+        let bar = Arc::new(ClaimBar { shard, start });
+        let mut bars = self.bars.lock().unpoisoned();
         bars.retain(|bar| bar.strong_count() > 0);
         bars.push(Arc::downgrade(&bar));
         bar
@@ -244,7 +245,8 @@ impl SupervisedConnections {
         answers: &PingAnswers,
     ) {
         self.name(process, start);
-        let (bot_shard, session) = (process.bot_shard, process.session.clone());
+        let bot_shard = process.bot_shard;
+        let session = process.session.clone();
         let mut known = self.known.lock().unpoisoned();
         known.retain(|connection| match connection.answers.state() {
             PingState::Closed(_) => !connection.bot_shard.excludes(bot_shard),
@@ -253,7 +255,8 @@ impl SupervisedConnections {
                     && !Arc::ptr_eq(&connection.answers.state, &answers.state)
             }
         });
-        let (began, answers) = (Instant::now(), answers.clone());
+        let began = Instant::now();
+        let answers = answers.clone();
         known.push(KnownConnection { bot_shard, session, start, began, answers });
     }
 
@@ -328,7 +331,8 @@ mod tests {
     fn pinged_connection(all: &SupervisedConnections) -> PingAnswers {
         let answers = PingAnswers::default();
         let (address, library, intents, presence) = Default::default();
-        let (bot_shard, session) = (BotShard::ONLY, SessionId(rand::random::<u64>().to_string()));
+        let bot_shard = BotShard::ONLY;
+        let session = SessionId(rand::random::<u64>().to_string());
         all.begin(
             &BotProcess { bot_shard, session, address, library, intents, presence },
             None,
@@ -340,8 +344,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_the_node_has_disconnected_is_silent_until_it_connects_again() {
-        let (all, now) = (SupervisedConnections::default(), Instant::now());
-        let (start, answers) = (BotStart::new(None), pinged_connection(&all));
+        let all = SupervisedConnections::default();
+        let now = Instant::now();
+        let start = BotStart::new(None);
+        let answers = pinged_connection(&all);
         assert_eq!(all.longest_silence(now), Some(Duration::ZERO));
 
         answers.closed();
@@ -356,8 +362,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_process_that_is_starting_waits_for_discord() {
-        let (all, now) = (SupervisedConnections::default(), Instant::now());
-        let (request, minute) = (all.request(), Duration::from_secs(60));
+        let all = SupervisedConnections::default();
+        let now = Instant::now();
+        let request = all.request();
+        let minute = Duration::from_secs(60);
         assert!(all.awaits_discord(now));
         drop(request);
         assert!(!all.awaits_discord(now));
@@ -365,7 +373,8 @@ mod tests {
         assert_eq!([now, now + minute].map(|at| all.awaits_discord(at)), [true, false]);
         all.add_start(&BotStart::new(None), &Default::default());
 
-        let (connection, request) = (pinged_connection(&all), all.request());
+        let connection = pinged_connection(&all);
+        let request = all.request();
         all.will_retry(minute);
 
         assert!(!all.awaits_discord(now));
@@ -376,7 +385,8 @@ mod tests {
 
     #[test]
     fn an_overflow_shows_for_ten_minutes() {
-        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let all = SupervisedConnections::default();
+        let now = Instant::now();
         assert!(!all.has_overflowed(now));
 
         all.note_overflow(now);
@@ -412,7 +422,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_has_answered_or_disconnected_is_not_silent() {
-        let (all, start) = (SupervisedConnections::default(), BotStart::new(None));
+        let all = SupervisedConnections::default();
+        let start = BotStart::new(None);
         let [answering, gone] = [(); 2].map(|()| pinged_connection(&all));
 
         answering.heard(true);

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn the_wait_begins_when_the_line_is_down_and_ends_when_it_is_up() {
-        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let all = SupervisedConnections::default();
+        let now = Instant::now();
 
         let waits = [Line::Probed, Line::Down, Line::Probed, Line::Up].map(|line| {
             all.note_line(line, now);
@@ -63,7 +64,8 @@ mod tests {
 
     #[test]
     fn the_wait_outlasts_a_reconnect_but_not_its_process() {
-        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let all = SupervisedConnections::default();
+        let now = Instant::now();
 
         all.note_line(Line::Down, now);
 

@@ -389,7 +389,8 @@ mod tests {
     async fn the_request_of_an_earlier_start_does_not_show_that_a_process_uses_the_api() {
         let all = SupervisedConnections::default();
         let (address, library, intents, presence) = Default::default();
-        let (bot_shard, session) = (BotShard::ONLY, SessionId(String::new()));
+        let bot_shard = BotShard::ONLY;
+        let session = SessionId(String::new());
         let process = BotProcess { bot_shard, session, address, library, intents, presence };
         all.note_api_request(Instant::now());
         tokio::time::advance(SECOND).await;

@@ -108,7 +108,8 @@ impl GlobalLimit {
         }
         self.grants.push_back(now);
         if let Some(limit) = self.limit() {
-            let (gap, burst) = (SECOND / limit, LEARNED_MIN.max(limit / 10));
+            let gap = SECOND / limit;
+            let burst = LEARNED_MIN.max(limit / 10);
             let rested = now.checked_sub(gap * (burst - 1));
             self.paced_until = self.paced_until.max(rested).map(|at| at + gap);
         }

@@ -167,7 +167,8 @@ impl Limiter {
         let bucket =
             if self.buckets.find(first).is_some() { first } else { self.routes.bucket_of(key) };
         self.last_place += 1;
-        let (place, deadline) = (Some(self.last_place), now + patience);
+        let place = Some(self.last_place);
+        let deadline = now + patience;
         let request = Request { key, bucket, place, since: now, deadline };
         self.insert(ticket, request);
         self.review(bucket, now);
@@ -232,7 +233,8 @@ impl Limiter {
         } else if let Some(request) = request {
             self.buckets.open(request.bucket).spend(now);
         }
-        let (first, known) = (BucketKey::of_route(key), self.routes.bucket_of(key));
+        let first = BucketKey::of_route(key);
+        let known = self.routes.bucket_of(key);
         if first != known
             && let Some(bucket) = self.buckets.find(first)
         {
@@ -330,7 +332,9 @@ impl Limiter {
     /// Decides what a bucket waits for, and refuses its first requests if they would wait for too long. Returns the
     /// request that needs only the global limit.
     fn review(&mut self, bucket: BucketKey, now: Instant) -> Option<Ticket> {
-        let (mut ready, mut wake, mut hopeless) = (None, None::<Instant>, Vec::new());
+        let mut ready = None;
+        let mut wake = None::<Instant>;
+        let mut hopeless = Vec::new();
         let mut wake_at = |at: Instant| wake = Some(wake.map_or(at, |known| known.min(at)));
         let mut queue = self.buckets.find(bucket)?.queue.values();
         for ticket in queue.by_ref() {
@@ -505,7 +509,8 @@ impl Limiter {
     }
 
     fn learn_bucket(&mut self, answer: BucketAnswer) {
-        let (key, now) = (answer.key, answer.received);
+        let key = answer.key;
+        let now = answer.received;
         let bucket = self.buckets.find(self.routes.bucket_of(key));
         let last = bucket.and_then(|bucket| Some(bucket.window.as_ref()?.last));
         if !self.routes.learn(&answer, last.as_ref()) {

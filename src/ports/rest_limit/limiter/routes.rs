@@ -85,9 +85,8 @@ impl Routes {
             // The finer split ends first. It is made again below, if recent answers still prove it.
             route.split = Difference { path: false, fields: before.path && before.fields };
         }
-        let (bucket, differs) = (route.bucket_of(answer.key), |other: &BucketAnswer| {
-            Difference::between(answer.key, other.key)
-        });
+        let bucket = route.bucket_of(answer.key);
+        let differs = |other: &BucketAnswer| Difference::between(answer.key, other.key);
         let earlier = route
             .answers
             .iter()

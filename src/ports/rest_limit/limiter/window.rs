@@ -99,7 +99,8 @@ impl Window {
     /// Takes in another answer. Answers may come in any order.
     pub(super) fn update(&mut self, answer: BucketAnswer) {
         self.learn_refill(&answer);
-        let (mut remaining, mut reset_at) = (answer.headers.remaining, answer.latest_reset());
+        let mut remaining = answer.headers.remaining;
+        let mut reset_at = answer.latest_reset();
         let may_be_same = answer.received < self.reset_at
             && answer.earliest_reset() <= self.reset_at + RESET_ERROR;
         // A request that was sent after the last answer has the newer word.
@@ -114,7 +115,8 @@ impl Window {
 
     /// The room after `used` requests that no answer has shown yet. `is_busy` if one of them is still in flight.
     pub(super) fn room(&self, used: u32, is_busy: bool, now: Instant) -> Room {
-        let (limit, is_reset) = (self.last.headers.limit, self.reset_at <= now);
+        let limit = self.last.headers.limit;
+        let is_reset = self.reset_at <= now;
         let spare =
             if self.is_refilling { limit.saturating_sub(used).saturating_sub(1) } else { 0 };
         let wait = (self.reset_at - now).saturating_sub(millis(self.step_ms) * spare);
@@ -132,7 +134,8 @@ impl Window {
 
     /// A refilling bucket that lacks `n` requests is full after more than `n - 1` steps, and after `n` at most.
     fn learn_refill(&mut self, answer: &BucketAnswer) {
-        let (used, reset_ms) = (answer.used(), answer.headers.reset_ms);
+        let used = answer.used();
+        let reset_ms = answer.headers.reset_ms;
         if used <= 1 {
             self.step_ms = reset_ms;
             self.is_step_exact = true;
@@ -140,7 +143,8 @@ impl Window {
         }
         self.step_ms = self.step_ms.max(reset_ms / used);
         // Discord rounds the step to a millisecond.
-        let (reset, error) = (millis(reset_ms), RESET_ERROR + millis(used));
+        let reset = millis(reset_ms);
+        let error = RESET_ERROR + millis(used);
         let shortest = millis(self.step_ms) * (used - 1);
         let has_moved = answer.received < self.last.earliest_reset()
             && answer.earliest_reset() > self.reset_at + error;

@@ -134,7 +134,8 @@ impl Delivery {
     pub(super) async fn run(mut self, receivers: Receivers) -> Results {
         self.progress.add(receivers);
         let (report, mut outcomes) = mpsc::channel(OUTCOMES_MAX);
-        let (mut next_look, mut pause) = (Instant::now(), RETRY_MIN);
+        let mut next_look = Instant::now();
+        let mut pause = RETRY_MIN;
         let mut needs_retry = false;
         loop {
             // 1. Send the message to the receivers that can be reached now.
@@ -189,7 +190,8 @@ impl Delivery {
             self.progress.give_up_unreached();
         }
         let state = Arc::clone(&self.states.borrow());
-        let (receiver_slots, queued) = (&self.receiver_slots, &self.queued);
+        let receiver_slots = &self.receiver_slots;
+        let queued = &self.queued;
         let attempts = self.progress.next_attempts(&state, |receiver| {
             let slots = receiver_slots.of(receiver).many;
             let slot = Arc::clone(&slots).try_acquire_owned().ok();
@@ -218,7 +220,8 @@ impl Delivery {
     ) {
         let is_single = is_single && addresses.len() == 1;
         for address in addresses {
-            let (local, header) = (Arc::clone(&self.local), self.header.clone());
+            let local = Arc::clone(&self.local);
+            let header = self.header.clone();
             let report = report.clone();
             let attempt = async move {
                 let outcome = run_here(&local, &header, address, is_single).await;
@@ -236,8 +239,10 @@ impl Delivery {
         is_single: bool,
     ) {
         for addresses in addresses.chunks(RECEIVERS_MAX) {
-            let (transport, header) = (self.transport.clone(), self.header.clone());
-            let (addresses, report) = (addresses.to_vec(), report.clone());
+            let transport = self.transport.clone();
+            let header = self.header.clone();
+            let addresses = addresses.to_vec();
+            let report = report.clone();
             let attempt = async move {
                 send_to_node(transport.as_ref(), node, &header, addresses, &report).await;
             };

@@ -416,7 +416,8 @@ impl Ipc {
     }
 
     fn receivers(&self, everyone: Everyone) -> Result<(Receivers, Option<ShardTotal>), IpcError> {
-        let (plane, state) = (self.shared.local.plane, self.shared.states.borrow());
+        let plane = self.shared.local.plane;
+        let state = self.shared.states.borrow();
         Ok((everyone.receivers(plane, &state)?, plane.total(&state)))
     }
 
@@ -458,7 +459,8 @@ impl Ipc {
     fn delivery(&self, header: Header) -> Delivery {
         let ClientState { local, states, slots, closed, .. } = &*self.shared;
         let transport = self.shared.transport().clone();
-        let (slots, closed) = (Arc::clone(slots), closed.clone());
+        let slots = Arc::clone(slots);
+        let closed = closed.clone();
         Delivery::new(header, Arc::clone(local), states.clone(), transport, slots, closed)
     }
 }

@@ -146,7 +146,8 @@ impl SharedStreams {
         }
         let stream = Arc::new(SharedStream::default());
         while drivers.try_join_next().is_some() {}
-        let (closes, protocol) = (CloseOnDrop(Arc::clone(&stream)), self.protocol);
+        let closes = CloseOnDrop(Arc::clone(&stream));
+        let protocol = self.protocol;
         let _runtime = self.runtime.as_ref().map(Handle::enter);
         drivers.spawn(async move {
             tokio::select! {
@@ -269,7 +270,8 @@ impl SharedStream {
     /// Ends late requests, and lets the writer confirm answers that no request has followed. Never returns.
     async fn keep_time(&self) {
         loop {
-            let (due, sooner) = (self.state().due, self.due_sooner.notified());
+            let due = self.state().due;
+            let sooner = self.due_sooner.notified();
             let Some(due) = due else {
                 sooner.await;
                 continue;

@@ -52,13 +52,16 @@ struct Answering {
 /// Serves other nodes' shared streams. Handlers run on the caller's runtime, because the transport's threads must stay
 /// free.
 pub(in crate::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
-    let (local, here) = (Arc::clone(local), Handle::current());
+    let local = Arc::clone(local);
+    let here = Handle::current();
     transport.register(
         local.plane.shared_protocol(),
         move |peer: Peer, _: Protocol, stream: Stream| {
             let local = Arc::clone(&local);
             let served = here.spawn(async move {
-                let (open, batch, answered) = (Mutex::default(), Mutex::default(), Notify::new());
+                let open = Mutex::default();
+                let batch = Mutex::default();
+                let answered = Notify::new();
                 let answering = Arc::new(Answering { local, peer, open, batch, answered });
                 answering.run(stream).await;
             });

@@ -155,7 +155,8 @@ async fn waiting_requests_do_not_hold_up_broadcasts() {
 async fn large_messages_for_a_missing_shard_are_refused_at_64_mib() {
     let mut world = World::of(2);
     world.take(ShardId(2));
-    let (ipc, data) = (world.ipc(1), to_raw_value(&"x".repeat(DATA_MAX - 2)).unwrap());
+    let ipc = world.ipc(1);
+    let data = to_raw_value(&"x".repeat(DATA_MAX - 2)).unwrap();
     let mut requests: Vec<_> =
         (0..130).map(|_| Box::pin(ipc.request::<()>(shard(2), "large", &data))).collect();
 
@@ -170,7 +171,8 @@ async fn large_messages_for_a_missing_shard_are_refused_at_64_mib() {
 async fn answers_that_wait_for_a_missing_shard_have_a_bound_in_bytes() {
     let mut world = World::of(1);
     world.take(ShardId(1));
-    let (ipc, answer) = (world.ipc(1), bytes::Bytes::from(vec![b'?'; DATA_MAX]));
+    let ipc = world.ipc(1);
+    let answer = bytes::Bytes::from(vec![b'?'; DATA_MAX]);
     ipc.handlers().route("large".to_owned(), false, move |_, _| {
         std::future::ready(Ok(answer.clone())).boxed()
     });

@@ -186,7 +186,8 @@ async fn a_former_owner_that_has_restarted_is_not_asked() {
     until("it runs", || ran.load(Ordering::SeqCst) == 1).await;
     break_link(&world).await;
 
-    let (node, boot) = (NodeId(2), BootEpoch(2));
+    let node = NodeId(2);
+    let boot = BootEpoch(2);
     world.apply(Command::StartNode { node, name: node.to_string(), boot });
 
     assert_eq!(asked.await.unwrap(), Err(IpcError::OwnerLost { may_have_run: true }));

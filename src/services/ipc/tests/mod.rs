@@ -77,7 +77,8 @@ impl World {
         let network = SimulatedNetwork::new(3);
         let cluster = ClusterId(Uuid::from_u128(1));
         let states = watch::Sender::new(Arc::default());
-        let (quorum, resting) = (Arc::new(AtomicBool::new(true)), Arc::default());
+        let quorum = Arc::new(AtomicBool::new(true));
+        let resting = Arc::default();
         let mut world = Self { network, states, index: 0, nodes: BTreeMap::new(), quorum, resting };
         let total = ShardTotal::new(u32::try_from(nodes).unwrap() * 2).unwrap();
         let ids = (1..=nodes).map(NodeId);
@@ -150,7 +151,8 @@ impl World {
     fn greeters(&self) -> Arc<AtomicUsize> {
         let ran = Arc::new(AtomicUsize::new(0));
         for (node, (ipc, _)) in &self.nodes {
-            let (node, ran) = (node.0, Arc::clone(&ran));
+            let node = node.0;
+            let ran = Arc::clone(&ran);
             ipc.register_handler("greet", move |call: Call, name: String| {
                 ran.fetch_add(1, Ordering::SeqCst);
                 let greeting = format!("{name}, {} on {node}", call.receiver);
@@ -176,8 +178,10 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// Registers a handler that counts its runs, and waits for a notification.
 fn waiting_handler(ipc: &Ipc, idempotent: bool) -> (Arc<AtomicUsize>, Arc<Notify>) {
-    let (ran, go) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
-    let (counted, waits) = (Arc::clone(&ran), Arc::clone(&go));
+    let ran = Arc::new(AtomicUsize::new(0));
+    let go = Arc::new(Notify::new());
+    let counted = Arc::clone(&ran);
+    let waits = Arc::clone(&go);
     let handler = move |_: Call, (): ()| {
         counted.fetch_add(1, Ordering::SeqCst);
         let waits = Arc::clone(&waits);

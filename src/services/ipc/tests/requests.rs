@@ -23,8 +23,10 @@ async fn a_request_is_answered_by_the_owner_of_its_shard() {
 #[tokio::test(start_paused = true)]
 async fn a_request_is_answered_although_its_connection_is_replaced_meanwhile() {
     let world = World::of(2);
-    let (gate, ran) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
-    let (opened, runs) = (Arc::clone(&gate), Arc::clone(&ran));
+    let gate = Arc::new(Notify::new());
+    let ran = Arc::new(AtomicUsize::new(0));
+    let opened = Arc::clone(&gate);
+    let runs = Arc::clone(&ran);
     world.ipc(2).register_handler("wait", move |_: Call, (): ()| {
         let gate = Arc::clone(&opened);
         runs.fetch_add(1, Ordering::SeqCst);

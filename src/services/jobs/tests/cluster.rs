@@ -275,8 +275,9 @@ async fn an_end_that_finds_no_room_for_its_jobs_is_a_failed_attempt() {
     let spec =
         |name: String, bytes| JobSpec::new("full".into(), name.into(), vec![b'1'; bytes].into());
     let schedules = (0..382).map(|nth: u32| {
-        let (spec, pattern, zone) =
-            (spec(nth.to_string(), 65_300).into(), "0 9 * * *".into(), "UTC".into());
+        let spec = spec(nth.to_string(), 65_300).into();
+        let pattern = "0 9 * * *".into();
+        let zone = "UTC".into();
         jobs.submit(JobStep::Schedule { spec, pattern, zone, from: UnixMillis(0) })
     });
     for schedule in schedules {

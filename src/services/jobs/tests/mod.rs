@@ -44,7 +44,8 @@ impl Log {
 
 /// A node whose two workers the cluster knows of.
 fn served() -> (Log, LocalRuns) {
-    let (mut log, mut runs) = (Log::new(), LocalRuns::new(NODE, BOOT));
+    let mut log = Log::new();
+    let mut runs = LocalRuns::new(NODE, BOOT);
     runs.serve(ServerId(1), "mail".into(), 2);
     runs.serve(ServerId(2), "mail".into(), 1);
     assert_eq!(runs.find_new_jobs(&log.0, true), []);
@@ -127,7 +128,8 @@ fn a_removed_job_is_cancelled_and_one_without_a_worker_is_returned() {
     let id = |run| {
         log.0.jobs().runs_on(life(&log), RunToken(0)).find(|assigned| assigned.0 == run).unwrap().1
     };
-    let (removed, dropped) = (id(started[0].1), id(started[1].1));
+    let removed = id(started[0].1);
+    let dropped = id(started[1].1);
 
     runs.end(started[1].1);
     log.step(JobStep::Remove(vec![removed]));

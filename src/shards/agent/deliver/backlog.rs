@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn a_backlog_that_begins_to_serve_holds_the_checkpoint_and_the_copy_back() {
         let (backlogs, feed) = open();
-        let (mut link, sequence) = (BacklogLink::new(Some(feed)), START.sequence.next());
+        let mut link = BacklogLink::new(Some(feed));
+        let sequence = START.sequence.next();
         let position = EventPosition { session: START.session, sequence, redelivered: false };
         let raw = Arc::new(r#"{"d":{"guild_id":"1"}}"#.to_owned());
         link.push(position, &EventName::new("MESSAGE_CREATE"), &raw);

@@ -33,7 +33,8 @@ impl Deliverer {
 
     pub(super) async fn begin_session(&mut self, session: Session) -> Result<(), FenceClosed> {
         self.leave_session().await?;
-        let (number, id) = (session.number, session.id.clone());
+        let number = session.number;
+        let id = session.id.clone();
         if !self.log.start_session(session).await {
             return Err(FenceClosed);
         }

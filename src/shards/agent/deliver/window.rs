@@ -438,7 +438,8 @@ mod tests {
     #[test]
     fn early_reports_are_spaced_unless_events_wait_for_them() {
         for (size, is_spaced) in [(Plain, false), (Endless, true)] {
-            let (mut window, now) = (running(), Instant::now());
+            let mut window = running();
+            let now = Instant::now();
             window.note_taken(Sequence(1_000));
 
             let times = [0, 99, 100].map(|millis| now + Duration::from_millis(millis));

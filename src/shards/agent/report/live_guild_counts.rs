@@ -337,11 +337,14 @@ mod tests {
 
     /// A state in which guild 1 has 50 members, as of sequence 7 of session 2.
     fn counted() -> State {
-        let (shard, node, boot) = (ShardId(0), NodeId(1), BootEpoch(1));
+        let shard = ShardId(0);
+        let node = NodeId(1);
+        let boot = BootEpoch(1);
         let cluster_config =
             ClusterConfig { application: ApplicationId(1), total: ShardTotal::ONE, intents: 0 };
         let epoch = Epoch { generation: 1, index: LogIndex(4) };
-        let (number, id) = (SessionNumber(2), SessionId("s".into()));
+        let number = SessionNumber(2);
+        let id = SessionId("s".into());
         let session = Session { number, id, resume_url: String::new() };
         let at = Checkpoint { session: number, sequence: Sequence(7) };
         let here = vec![size(GuildId(1), Some(50))];

@@ -183,7 +183,8 @@ mod tests {
     impl Known {
         fn new() -> Self {
             let mut known = Self { state: State::default(), index: 0 };
-            let (node, boot) = (NodeId(1), BootEpoch(1));
+            let node = NodeId(1);
+            let boot = BootEpoch(1);
             let cluster_config =
                 ClusterConfig { application: ApplicationId(1), total: ShardTotal::ONE, intents: 0 };
             known.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(1)) });
@@ -204,7 +205,8 @@ mod tests {
         }
 
         fn start_session(&mut self, number: u64) {
-            let (id, resume_url) = (SessionId("s".into()), String::new());
+            let id = SessionId("s".into());
+            let resume_url = String::new();
             let session = Session { number: SessionNumber(number), id, resume_url };
             let epoch = self.shard().epoch().unwrap();
             self.apply(Command::StartSession { shard: SHARD, epoch, session });
@@ -251,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_waits_for_the_first_change_that_is_not_committed() {
-        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let mut known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         note(&mut uncommitted, 1, GuildCountChange::All(vec![size(1, 10), size(2, 20)]));
         assert_eq!(covered(&uncommitted, 40), 0);
         known.take(&mut uncommitted);
@@ -271,7 +274,8 @@ mod tests {
 
     #[test]
     fn a_session_without_guilds_has_them_gone() {
-        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let mut known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         note(&mut uncommitted, 1, GuildCountChange::All(vec![size(1, 10)]));
         known.take(&mut uncommitted);
         known.start_session(2);
@@ -285,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_session_that_is_gone_keeps_nothing_waiting() {
-        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let mut known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         note(&mut uncommitted, 1, GuildCountChange::All(vec![size(1, 10)]));
         let epoch = known.shard().epoch().unwrap();
         known.apply(Command::LoseSession { shard: SHARD, epoch, session: SessionNumber(1) });
@@ -297,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_session_that_the_state_at_hand_does_not_show_yet_is_not_forgotten() {
-        let (known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         uncommitted.note(SessionNumber(2), Sequence(1), GuildCountChange::All(vec![size(1, 10)]));
 
         uncommitted.forget_the_settled(known.shard(), known.committed_counts());
@@ -307,7 +313,8 @@ mod tests {
 
     #[test]
     fn a_large_shard_comes_in_parts_none_of_which_counts_before_the_last() {
-        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let mut known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         let guilds: Vec<_> = (0..16_000).map(|guild| size(guild, 5)).collect();
         note(&mut uncommitted, 1, GuildCountChange::All(guilds.clone()));
 
@@ -353,7 +360,8 @@ mod tests {
         fn the_cluster_ends_up_with_what_was_counted(
             steps in vec((0_u8..5, 1_u64..6, 1_u32..9), 1..60)
         ) {
-            let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+            let mut known = Known::new();
+            let mut uncommitted = UncommittedGuildCounts::default();
             let mut truth = BTreeMap::from([(GuildId(1), size(1, 1)), (GuildId(2), size(2, 2))]);
             note(&mut uncommitted, 1, GuildCountChange::All(truth.values().copied().collect()));
             let mut proposed = Vec::new();
@@ -384,7 +392,8 @@ mod tests {
 
     #[test]
     fn a_long_stall_takes_bounded_memory_and_lets_no_checkpoint_pass_a_change() {
-        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        let mut known = Known::new();
+        let mut uncommitted = UncommittedGuildCounts::default();
         note(&mut uncommitted, 1, GuildCountChange::All(vec![size(1, 10)]));
         (2..=10_000).for_each(|at| note(&mut uncommitted, at, GuildCountChange::Here(size(1, 11))));
         let before = known.entries(&uncommitted);

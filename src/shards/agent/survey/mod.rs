@@ -165,7 +165,8 @@ impl RunningShard {
 
     /// Asks the other nodes for the guilds as soon as the guild copy becomes incomplete.
     fn fetch(&mut self, copies: &GuildCopies, session: Option<&Session>) {
-        let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
+        let surveyed = &mut self.surveyed;
+        let guilds = &self.shared.guilds;
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
             surveyed.fetching = None;
         }

@@ -70,7 +70,8 @@ impl Permits for Permit {
             self.over.cancel();
             return pending().boxed();
         }
-        let (acquired, is_used) = (self.permits.acquire(shard), Arc::clone(&self.is_used));
+        let acquired = self.permits.acquire(shard);
+        let is_used = Arc::clone(&self.is_used);
         async move {
             let mut permit = acquired.await?;
             let (sent, was_sent) = oneshot::channel();
@@ -208,7 +209,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_that_has_not_got_to_its_ready_yet_costs_no_identify() {
-        let (folder, discord) = (tempfile::tempdir().unwrap(), ScriptedGateway::start().await);
+        let folder = tempfile::tempdir().unwrap();
+        let discord = ScriptedGateway::start().await;
         fs::write(folder.path().join("identity"), "").unwrap();
         let all = Guilds::open(folder.path());
         let mut copy = all.shard(ShardId(0), None, Sequence::default());

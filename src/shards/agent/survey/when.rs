@@ -130,7 +130,8 @@ mod tests {
     };
 
     fn lacking(since: Instant, count: u32) -> BTreeMap<ShardId, ShardObservation> {
-        let (lacking_since, stage) = (Some(since), Stage::Idle);
+        let lacking_since = Some(since);
+        let stage = Stage::Idle;
         let seen = ShardObservation {
             lacking_since,
             is_fetching: false,

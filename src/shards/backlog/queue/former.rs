@@ -55,7 +55,9 @@ impl FormerProcess {
         now: Instant,
     ) -> Option<Self> {
         let Predecessor { reader, intents, .. } = queue.predecessor.take()?;
-        let (bot_shard, mut lent, changed) = (queue.bot_shard, BTreeMap::new(), HashSet::new());
+        let bot_shard = queue.bot_shard;
+        let mut lent = BTreeMap::new();
+        let changed = HashSet::new();
         for entry in queue.entries.iter_mut().filter(|entry| entry.is_lent()) {
             entry.stage = Stage::LentToFormer;
             lent.insert(entry.position, BotShard::of_event(total, entry.guild, place).index);
@@ -80,7 +82,8 @@ impl FormerProcess {
             let Some(queue) = queues.get_mut(index).filter(|queue| !queue.has_begun()) else {
                 return false;
             };
-            let (from, is_shown) = (queue.after(*seen), is_shown(queue));
+            let from = queue.after(*seen);
+            let is_shown = is_shown(queue);
             for entry in queue.entries.range_mut(from..) {
                 if reader.credit <= 0 || !reader.is_started || queue.is_paused {
                     break;

@@ -332,7 +332,8 @@ impl EventQueue {
     /// The index of the first entry after this position.
     pub(super) fn after(&self, position: Checkpoint) -> usize {
         // While events flow, the answer is at one end. A search would miss the processor's cache at each step.
-        let (entries, is_passed) = (&self.entries, |entry: &Entry| entry.position <= position);
+        let entries = &self.entries;
+        let is_passed = |entry: &Entry| entry.position <= position;
         if !entries.front().is_some_and(is_passed) {
             return 0;
         }

@@ -249,7 +249,8 @@ impl EventQueue {
     }
 
     fn opening(&self, from: usize, taken: Checkpoint) -> Opening {
-        let (mut firsts, mut left) = (BTreeMap::new(), Vec::new());
+        let mut firsts = BTreeMap::new();
+        let mut left = Vec::new();
         let changes = self
             .entries
             .range(from..)
@@ -265,7 +266,8 @@ impl EventQueue {
             first.map_or(taken, |first| Checkpoint { sequence: first.previous, ..first.position });
         let is_lent = |entry: &Entry| entry.stage != Stage::Waiting && entry.position > after;
         let has_lent = self.without_repeats.is_some() && self.entries.iter().any(is_lent);
-        let (bot_shard, awaited) = (self.bot_shard, BTreeSet::new());
+        let bot_shard = self.bot_shard;
+        let awaited = BTreeSet::new();
         Opening { bot_shard, taken, after, has_lent, has_sent_missed: false, firsts, left, awaited }
     }
 }

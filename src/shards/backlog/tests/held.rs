@@ -38,7 +38,8 @@ impl HoldingRig {
     fn interact(&mut self, user: u64, kind: u8) {
         let Rig { backlog, taken, now, .. } = &mut self.rig;
         *taken += 1;
-        let (name, raw) = (EventName::new("INTERACTION_CREATE"), payload(*taken, user, kind));
+        let name = EventName::new("INTERACTION_CREATE");
+        let raw = payload(*taken, user, kind);
         backlog
             .push(Arrival { position: at(*taken), name, raw, is_repeated: false, at: *now }, *now);
     }
@@ -227,8 +228,10 @@ struct EntryNode {
 /// The first seed with which a held command runs twice. A `careless` entry node also gives back what it has written.
 async fn first_second_run(careless: bool) -> Option<u64> {
     for seed in 0..150 {
-        let (mut shard, mut random) = (HoldingRig::new().await, StdRng::seed_from_u64(seed));
-        let (mut entry, mut runs) = (None::<EntryNode>, Vec::<(u64, bool)>::new());
+        let mut shard = HoldingRig::new().await;
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut entry = None::<EntryNode>;
+        let mut runs = Vec::<(u64, bool)>::new();
         for claim in 5..85 {
             let faults = [Fault::None, Fault::None, Fault::Lost, Fault::Refused(500)];
             shard.discord.world().faults = [faults[random.random_range(0..4_usize)]].into();
@@ -237,7 +240,8 @@ async fn first_second_run(careless: bool) -> Option<u64> {
             entry.iter_mut().for_each(|entry| entry.unwritten.extend(entry.process.interactions()));
             match (random.random_range(0..10), &mut entry) {
                 (0..2, None) => {
-                    let (process, written) = (shard.start(claim), BTreeSet::new());
+                    let process = shard.start(claim);
+                    let written = BTreeSet::new();
                     entry = Some(EntryNode { process, claim, unwritten: Vec::new(), written });
                 }
                 (0..4, Some(it)) => {

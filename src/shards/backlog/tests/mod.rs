@@ -51,7 +51,8 @@ impl Rig {
     }
 
     fn after(taken: u64, note: Option<&BacklogNote>) -> Self {
-        let (total, now) = (bot_shard(0).total, Instant::now());
+        let total = bot_shard(0).total;
+        let now = Instant::now();
         let mut backlog =
             ShardBacklog::new(ShardId(0), ShardTotal::ONE, epoch(1), at(taken), total, note, now);
         backlog.is_serving = true;
@@ -67,7 +68,9 @@ impl Rig {
     fn push_data(&mut self, name: &str, data: &str) {
         self.taken += 1;
         let raw = format!(r#"{{"t":"{name}","d":{data}}}"#);
-        let (position, name, raw) = (at(self.taken), EventName::new(name), Arc::new(raw));
+        let position = at(self.taken);
+        let name = EventName::new(name);
+        let raw = Arc::new(raw);
         let arrival = Arrival { position, name, raw, is_repeated: false, at: self.now };
         self.backlog.push(arrival, self.now);
     }
@@ -92,7 +95,8 @@ impl Rig {
         written: u64,
     ) -> Result<Process, SubscribeRefusal> {
         let bot_shard = BotShard::new(index, self.total).unwrap();
-        let (claim, window) = (epoch(claim), u32::MAX);
+        let claim = epoch(claim);
+        let window = u32::MAX;
         // A new session knows no position yet.
         let written = if written == 0 { Checkpoint::default() } else { at(written) };
         let handled = written.min(at(0));
@@ -109,7 +113,8 @@ impl Rig {
     }
 
     fn acknowledge(&mut self, process: &Process, written: u64, handled: u64) {
-        let (written, handled) = (at(written), at(handled));
+        let written = at(written);
+        let handled = at(handled);
         let acknowledgement = Acknowledgement { written, handled, ..Acknowledgement::default() };
         let queue = self.backlog.queue(process.bot_shard).unwrap();
         queue.progress(process.id, &acknowledgement, self.now);
@@ -163,7 +168,8 @@ impl Process {
 
 #[test]
 fn a_guild_that_has_been_unavailable_since_ready_is_read_from_the_copy() {
-    let (mut rig, guild) = (Rig::new(), GUILDS[0]);
+    let mut rig = Rig::new();
+    let guild = GUILDS[0];
     let outage = format!(r#"{{"id":"{guild}","unavailable":true}}"#);
     let first = rig.start(0, 5);
     rig.push_data("READY", &format!(r#"{{"guilds":[{outage}]}}"#));
@@ -276,7 +282,9 @@ fn an_interaction_goes_to_one_process_at_most() {
 
 #[test]
 fn a_new_process_gets_each_guild_as_it_was_before_its_first_waiting_change() {
-    let (mut rig, joined, left) = (Rig::new(), GuildId(4 << 22), GuildId(6 << 22));
+    let mut rig = Rig::new();
+    let joined = GuildId(4 << 22);
+    let left = GuildId(6 << 22);
     rig.push("MESSAGE_CREATE", GUILDS[0], 1);
     rig.push("GUILD_ROLE_CREATE", GUILDS[0], 2);
     rig.push("GUILD_CREATE", joined, 1);
@@ -456,7 +464,8 @@ fn a_stopping_shard_waits_for_a_predecessor_that_still_acknowledges() {
 
 #[tokio::test(start_paused = true)]
 async fn an_interaction_that_a_crashed_process_has_answered_does_not_count_as_dropped() {
-    let (mut rig, interactions) = (Rig::new(), Interactions::default());
+    let mut rig = Rig::new();
+    let interactions = Interactions::default();
     let backlogs = Backlogs::new(1 << 20, watch::Sender::default().subscribe());
     backlogs.follow_answers(interactions.clone());
     rig.start(0, 5);

@@ -28,7 +28,8 @@ fn click(made_ms: u64) -> Arc<String> {
 impl Clicks {
     /// Holds a click from each of these times.
     async fn new(made_ms: &[u64]) -> Self {
-        let (discord, mut queue) = (FakeDiscord::default(), CommandQueue::default());
+        let discord = FakeDiscord::default();
+        let mut queue = CommandQueue::default();
         let held = discord.node();
         discord.world().messages.insert(SOURCE, message());
         for made in made_ms {

@@ -53,7 +53,8 @@ impl FakeDiscord {
     pub(crate) fn node(&self) -> HeldCommands {
         let this = self.clone();
         let send = move |request: Request<Bytes>| this.clone().serve(request).boxed();
-        let (within, clock) = (Duration::from_secs(60), DiscordClock::default());
+        let within = Duration::from_secs(60);
+        let clock = DiscordClock::default();
         HeldCommands::new(within, HoldNotes::default(), clock, Box::new(send))
     }
 
@@ -152,7 +153,8 @@ impl FakeWorld {
 
     fn create(&mut self, json: &Value) -> Value {
         self.made += 1;
-        let (id, mut message) = (SOURCE + self.made, json.clone());
+        let id = SOURCE + self.made;
+        let mut message = json.clone();
         message["id"] = id.to_string().into();
         message["interaction_metadata"] = json!({ "id": "7", "type": 2, "user": { "id": "9" } });
         if !is_private(&message) {

@@ -218,7 +218,8 @@ async fn files_that_come_before_their_json_are_passed_on() {
 
 #[tokio::test(start_paused = true)]
 async fn the_note_says_after_ten_seconds_that_the_command_may_have_run() {
-    let (silent, in_doubt) = (LateBot::new(COMMAND).await, LateBot::new(COMMAND).await);
+    let silent = LateBot::new(COMMAND).await;
+    let in_doubt = LateBot::new(COMMAND).await;
     in_doubt.discord.world().faults.push_back(Fault::Lost);
     in_doubt.call_back(4, json!({ "content": "hi", "flags": 64 })).await;
 
@@ -233,7 +234,8 @@ async fn the_note_says_after_ten_seconds_that_the_command_may_have_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_process_has_four_unanswered_commands_in_their_order_and_none_after_its_deadline() {
-    let (discord, mut queue) = (FakeDiscord::default(), CommandQueue::<u64>::default());
+    let discord = FakeDiscord::default();
+    let mut queue = CommandQueue::<u64>::default();
     let held = discord.node();
     for id in (1..=10).rev() {
         let waited = Duration::from_secs(if id > 8 { 57 } else { 5 });
@@ -256,7 +258,8 @@ async fn a_process_has_four_unanswered_commands_in_their_order_and_none_after_it
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_is_withheld_fails_and_its_user_is_asked_to_try_again() {
-    let (discord, mut queue) = (FakeDiscord::default(), CommandQueue::<u64>::default());
+    let discord = FakeDiscord::default();
+    let mut queue = CommandQueue::<u64>::default();
     let held = discord.node();
     queue.push(1, marked(&held, payload(1, 1, COMMAND)).await, Duration::ZERO, Instant::now());
 

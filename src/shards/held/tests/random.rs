@@ -128,7 +128,8 @@ async fn first_leak(mistake: Option<Mistake>) -> Option<u64> {
     for seed in 0..SEEDS {
         let bot = LateBot::new(if seed.is_multiple_of(2) { COMMAND } else { BUTTON }).await;
         bot.discord.world().hides_edits = mistake == Some(Mistake::TrustsThePlaceholder);
-        let (random, secrets) = (StdRng::seed_from_u64(seed), Vec::new());
+        let random = StdRng::seed_from_u64(seed);
+        let secrets = Vec::new();
         let mut trial = Trial { bot, random, mistake, first: None, has_record: true, secrets };
         for step in 0..8 {
             trial.step(format!("text {step}")).await;

@@ -40,12 +40,15 @@ impl Leader {
 
 /// Sends 5,000 events a second until the switch. Returns how often each reached the old set, the new set, and the bot.
 fn switch_under_load(seed: u64) -> Vec<[usize; 3]> {
-    let (mut leader, mut random) = (Leader::new(false), StdRng::seed_from_u64(seed));
-    let (mut counts, mut side) = (Vec::new(), [const { Vec::new() }; 3]);
+    let mut leader = Leader::new(false);
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut counts = Vec::new();
+    let mut side = [const { Vec::new() }; 3];
     let mut coming: BTreeMap<u32, Vec<(ShardId, usize)>> = BTreeMap::new();
     let switch = (0..600).find_map(|round| {
         for _ in 0..500 {
-            let (guild, mut copies) = (random.random_range(0..6), [0; 3]);
+            let guild = random.random_range(0..6);
+            let mut copies = [0; 3];
             for (set, shard) in
                 [ShardId(guild % 2), ShardId(guild % 3).side()].into_iter().enumerate()
             {
@@ -138,7 +141,8 @@ fn a_type_that_the_new_shards_get_never_or_too_rarely_is_refused_by_name() {
 
 #[test]
 fn an_event_in_a_connection_that_dies_just_before_the_pause_is_not_taken_for_missing() {
-    let (rounds, mut leader) = (Leader::new(false).chats_until_the_pause(), Leader::new(false));
+    let rounds = Leader::new(false).chats_until_the_pause();
+    let mut leader = Leader::new(false);
 
     for round in 0..rounds + 50 {
         if round < rounds - 15 {

@@ -41,7 +41,8 @@ struct Leader {
 
 impl Leader {
     fn new(allows_repeats: bool) -> Self {
-        let (mut state, now) = (with_side_set(), Instant::now());
+        let mut state = with_side_set();
+        let now = Instant::now();
         // So many guilds have Discord's largest buffer.
         let counted = |(shard, record): (_, &apolo_consensus::state::Shard)| ShardReport {
             health: Some(ShardHealth { guild_count: 1_000, ..record.health() }),
@@ -60,8 +61,8 @@ impl Leader {
             probed: None,
         };
         let options = ReshardOptions { pause_ms_max: 2_000, timeout_ms: 60_000, allows_repeats };
-        let (shards, comparison) =
-            (state.all_shards().map(sample).collect(), Comparison::new(options, now));
+        let shards = state.all_shards().map(sample).collect();
+        let comparison = Comparison::new(options, now);
         let mut leader = Self { state, comparison, now, shards, silent: None, settles: true };
         leader.round();
         leader
@@ -85,7 +86,8 @@ impl Leader {
 
     fn round(&mut self) -> Option<Switch> {
         self.now += ROUND;
-        let (probe, pause) = (self.comparison.request().probe, self.state.resharding().pause());
+        let probe = self.comparison.request().probe;
+        let pause = self.state.resharding().pause();
         for sample in &mut self.shards {
             let has_answered = self.silent != Some(sample.shard) || sample.probed == probe;
             sample.probed = if has_answered { probe } else { None };

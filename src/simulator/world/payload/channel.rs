@@ -22,7 +22,8 @@ pub(super) fn fields(json: &mut Json, guild: &Guild, channel: &Channel) {
 
 /// A channel that the guild began with.
 fn first(json: &mut Json, guild: &Guild, channel: &Channel) {
-    let (n, look) = (channel.n, channel.look);
+    let n = channel.n;
+    let look = channel.look;
     let kind = Guild::channel_type(n);
     json.number("type", kind);
     json.number("position", n);
@@ -114,7 +115,8 @@ fn ticket(json: &mut Json, guild: &Guild, channel: &Channel) {
 
 /// CHANNEL_CREATE: a user opens a ticket.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     let channel = Channel { id, n: Channel::TICKET, look, pinned: None };
     scene.guild.list_mut().push(channel);
     event(json, scene, &channel);
@@ -122,7 +124,8 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// CHANNEL_UPDATE: a new name, topic or permissions.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (nth, look) = (scene.one_of::<Channel>(|_, _| true), scene.any());
+    let nth = scene.one_of::<Channel>(|_, _| true);
+    let look = scene.any();
     let channels = scene.guild.list_mut::<Channel>();
     channels[nth].look = look;
     let channel = channels[nth];

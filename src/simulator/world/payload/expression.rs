@@ -63,7 +63,8 @@ pub(super) fn stickers_update(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// Adds an element to a list, or removes one. The first `lasting` elements are never removed.
 fn change<T: Listed>(scene: &mut Scene<'_>, lasting: usize, make: fn(u64, u64) -> T) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     let list = scene.guild.list_mut::<T>();
     let others = list.len() - lasting;
     if others == 0 || list.len() < T::MAX && look.is_multiple_of(2) {
@@ -102,7 +103,8 @@ pub(super) fn sound_create(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// GUILD_SOUNDBOARD_SOUND_UPDATE.
 pub(super) fn sound_update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (nth, look) = (scene.one_of::<Sound>(|_, _| true), scene.any());
+    let nth = scene.one_of::<Sound>(|_, _| true);
+    let look = scene.any();
     let sounds = scene.guild.list_mut::<Sound>();
     sounds[nth].look = look;
     let sound = sounds[nth];

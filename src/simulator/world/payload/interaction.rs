@@ -19,7 +19,8 @@ const PERMISSIONS: &str = "2248473465835073";
 
 /// INTERACTION_CREATE in a guild.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (user, place) = (scene.someone(), scene.text_channel());
+    let user = scene.someone();
+    let place = scene.text_channel();
     let channel = scene.guild.channel(place);
     common(json, scene, (channel, scene.guild.id.0));
     json.constant("\"context\":0");
@@ -81,7 +82,8 @@ pub(super) fn create_direct(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 fn common(json: &mut Json, scene: &mut Scene<'_>, (channel, guild): (u64, u64)) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     json.id("id", id);
     json.id("application_id", scene.bot);
     json.string("token", &token_of(id, (channel, guild), look));
@@ -133,7 +135,8 @@ pub(crate) fn place_of_token(token: &str) -> Option<(u64, u64)> {
 fn command(json: &mut Json, scene: &mut Scene<'_>) {
     // This draw keeps the events of each seed as they are in earlier releases.
     scene.any();
-    let (look, target) = (scene.any(), scene.someone());
+    let look = scene.any();
+    let target = scene.someone();
     json.constant("\"type\":2");
     json.open_field("data");
     command_name(json, scene, look);
@@ -189,7 +192,8 @@ fn command_name(json: &mut Json, scene: &Scene<'_>, look: u64) {
 }
 
 fn button(json: &mut Json, scene: &mut Scene<'_>, channel: u64) {
-    let (look, message) = (scene.any(), scene.recent_id());
+    let look = scene.any();
+    let message = scene.recent_id();
     json.constant("\"type\":3");
     json.open_field("data");
     json.constant("\"component_type\":2,\"id\":2");

@@ -164,7 +164,8 @@ pub(super) fn remove(json: &mut Json, scene: &mut Scene<'_>) {
 /// GUILD_MEMBER_UPDATE: a member gets new roles and a new name. If the guild already stores its maximum of changed
 /// members, one of these is changed again.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (someone, look) = (scene.someone(), scene.any());
+    let someone = scene.someone();
+    let look = scene.any();
     let changed = scene.guild.list_mut::<ChangedMember>();
     let user = match changed.iter().position(|member| member.user == someone) {
         Some(nth) => {
@@ -196,7 +197,8 @@ pub(super) fn update_own(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// PRESENCE_UPDATE.
 pub(super) fn presence(json: &mut Json, scene: &mut Scene<'_>) {
-    let (user, look) = (scene.someone(), scene.any());
+    let user = scene.someone();
+    let look = scene.any();
     let status = ["online", "idle", "dnd", "offline"][(look % 4) as usize];
     json.open_field("user");
     json.id("id", user.id());

@@ -84,7 +84,8 @@ fn text(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 fn attachment(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, dice) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let dice = scene.any();
     let channel = scene.guild.channel(1);
     json.open();
     json.id("id", id);
@@ -185,7 +186,8 @@ fn poll(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// The message that this one replies to, included as Discord does.
 pub(super) fn reply(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage) {
-    let (id, author) = (scene.recent_id(), scene.someone());
+    let id = scene.recent_id();
+    let author = scene.someone();
     json.open_field("message_reference");
     json.number("type", 0);
     json.id("message_id", id);

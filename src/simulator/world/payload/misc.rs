@@ -14,7 +14,8 @@ use apolo_base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// INVITE_CREATE.
 pub(super) fn invite_create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (inviter, look) = (scene.someone(), scene.any());
+    let inviter = scene.someone();
+    let look = scene.any();
     invite_place(json, scene);
     json.time("created_at", scene.now);
     json.time("expires_at", UnixMillis(scene.now.0 + 7 * DAY));
@@ -29,7 +30,8 @@ pub(super) fn invite_delete(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 fn invite_place(json: &mut Json, scene: &mut Scene<'_>) {
-    let (place, code) = (scene.text_channel(), scene.any());
+    let place = scene.text_channel();
+    let code = scene.any();
     json.id("channel_id", scene.guild.channel(place));
     json.id("guild_id", scene.guild.id.0);
     json.format("code", format_args!("{:08x}", code >> 32));
@@ -37,7 +39,9 @@ fn invite_place(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// INTEGRATION_CREATE and INTEGRATION_UPDATE, for another bot.
 pub(super) fn integration(json: &mut Json, scene: &mut Scene<'_>) {
-    let (n, look, user) = (scene.below(6), scene.any(), moderator(scene));
+    let n = scene.below(6);
+    let look = scene.any();
+    let user = moderator(scene);
     let application = scene.guild.facet_id(Facet::Integration, n);
     json.id("id", application + 1);
     json.id("guild_id", scene.guild.id.0);
@@ -79,7 +83,8 @@ pub(super) fn rate_limited(json: &mut Json, scene: &Scene<'_>) {
 
 /// READY for a bot with one guild and one shard.
 pub(super) fn ready_of_one_guild(json: &mut Json, scene: &mut Scene<'_>) {
-    let (guild, session) = (scene.guild.id, scene.any());
+    let guild = scene.guild.id;
+    let session = scene.any();
     let shard = (ShardId(0), ShardTotal::ONE);
     let url = "wss://gateway-us-east1-b.discord.gg";
     ready(json, scene.bot, shard, [guild], (&format!("{session:016x}{session:016x}"), url));

@@ -16,8 +16,10 @@ pub(super) fn ban(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// GUILD_AUDIT_LOG_ENTRY_CREATE.
 pub(super) fn audit_log_entry(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, look, actor, target) =
-        (scene.new_id(), scene.any(), moderator(scene), scene.someone());
+    let id = scene.new_id();
+    let look = scene.any();
+    let actor = moderator(scene);
+    let target = scene.someone();
     json.id("id", id);
     json.id("guild_id", scene.guild.id.0);
     json.id("user_id", actor.id());
@@ -81,7 +83,9 @@ fn role_change(json: &mut Json, scene: &Scene<'_>, target: User, look: u64) {
 
 /// AUTO_MODERATION_RULE_CREATE, _UPDATE and _DELETE.
 pub(super) fn rule(json: &mut Json, scene: &mut Scene<'_>) {
-    let (n, look, creator) = (scene.below(6), scene.any(), moderator(scene));
+    let n = scene.below(6);
+    let look = scene.any();
+    let creator = moderator(scene);
     json.id("id", scene.guild.facet_id(Facet::Rule, n));
     json.id("guild_id", scene.guild.id.0);
     json.string("name", pick(&names::PHRASES, look));
@@ -114,7 +118,9 @@ pub(super) fn rule(json: &mut Json, scene: &mut Scene<'_>) {
 /// AUTO_MODERATION_ACTION_EXECUTION: a message was blocked. The event contains the message's content, which needs the
 /// message content intent.
 pub(super) fn execution(json: &mut Json, scene: &mut Scene<'_>) {
-    let (user, look, n) = (scene.someone(), scene.any(), scene.below(6));
+    let user = scene.someone();
+    let look = scene.any();
+    let n = scene.below(6);
     json.id("guild_id", scene.guild.id.0);
     json.id("rule_id", scene.guild.facet_id(Facet::Rule, n));
     json.id("user_id", user.id());

@@ -5,7 +5,8 @@ use crate::world::{profile::User, recent::SentMessage, write::Json};
 
 /// MESSAGE_REACTION_ADD in a guild.
 pub(super) fn add(json: &mut Json, scene: &mut Scene<'_>) {
-    let (message, user) = (scene.message(), scene.someone());
+    let message = scene.message();
+    let user = scene.someone();
     place(json, message);
     json.id("user_id", user.id());
     member_field(json, &scene.guild, user);
@@ -20,7 +21,8 @@ pub(super) fn add(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// MESSAGE_REACTION_REMOVE in a guild.
 pub(super) fn remove(json: &mut Json, scene: &mut Scene<'_>) {
-    let (message, user) = (scene.message(), scene.someone());
+    let message = scene.message();
+    let user = scene.someone();
     place(json, message);
     json.id("user_id", user.id());
     emoji_field(json, scene);

@@ -107,7 +107,8 @@ fn value(
             resolve("users", user.id(), object(|json| user_members(json, user)))
         }
         option_type::CHANNEL => {
-            let (types, guild) = (elements(&option["channel_types"]), &scene.guild);
+            let types = elements(&option["channel_types"]);
+            let guild = &scene.guild;
             let whole = |channel: &Channel| {
                 (channel.id, object(|json| channel::fields(json, guild, channel)))
             };

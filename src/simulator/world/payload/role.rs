@@ -43,7 +43,8 @@ pub(super) fn fields(json: &mut Json, role: &Role) {
 
 /// GUILD_ROLE_CREATE, at the first free position above the permanent roles.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     let first = scene.guild.roles();
     let roles = scene.guild.list_mut::<Role>();
     let is_free = |n: &u32| roles.iter().all(|role| role.n != *n);
@@ -55,7 +56,8 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// GUILD_ROLE_UPDATE, which also happens to `@everyone`.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (pick, look) = (scene.any(), scene.any());
+    let pick = scene.any();
+    let look = scene.any();
     let roles = scene.guild.list_mut::<Role>();
     let nth = pick as usize % roles.len();
     roles[nth].look = look;

@@ -26,7 +26,8 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// GUILD_SCHEDULED_EVENT_UPDATE: the event's details change, or it ends and is removed from the guild.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (nth, look) = (scene.one_of::<Scheduled>(|_, _| true), scene.any());
+    let nth = scene.one_of::<Scheduled>(|_, _| true);
+    let look = scene.any();
     let is_over = scene.one_in(3);
     let events = scene.guild.list_mut::<Scheduled>();
     if is_over {

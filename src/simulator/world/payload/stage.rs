@@ -10,7 +10,8 @@ use crate::world::{
 
 /// STAGE_INSTANCE_CREATE, in a channel without a stage instance.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     let guild = &mut scene.guild;
     let stages = guild.list::<Stage>();
     let channels = u64::from(guild.voice_channels());
@@ -25,7 +26,8 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// STAGE_INSTANCE_UPDATE, with a new topic.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (nth, look) = (scene.one_of::<Stage>(|_, _| true), scene.any());
+    let nth = scene.one_of::<Stage>(|_, _| true);
+    let look = scene.any();
     let stages = scene.guild.list_mut::<Stage>();
     stages[nth].look = look;
     let stage = stages[nth];

@@ -24,7 +24,8 @@ pub(super) fn element(json: &mut Json, guild: &Guild, thread: &Thread) {
 
 /// THREAD_CREATE. Some of the threads are in channels that may be deleted later.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
-    let (id, look) = (scene.new_id(), scene.any());
+    let id = scene.new_id();
+    let look = scene.any();
     let parent = if scene.one_in(4) && scene.guild.list::<Channel>().iter().any(Channel::can_go) {
         let nth = scene.one_of::<Channel>(|channel, _| channel.can_go());
         scene.guild.list::<Channel>()[nth].id
@@ -40,7 +41,8 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
 /// THREAD_UPDATE. Half of the time, the thread is archived because it was inactive. In a guild without open threads, an
 /// archived one is opened again.
 pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (look, archives) = (scene.any(), scene.one_in(2));
+    let look = scene.any();
+    let archives = scene.one_in(2);
     let mut thread = some_thread(scene);
     let threads = scene.guild.list_mut::<Thread>();
     match threads.iter().position(|open| open.id == thread.id) {
@@ -94,7 +96,8 @@ pub(super) fn list_sync(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// THREAD_MEMBER_UPDATE: the bot has joined a thread.
 pub(super) fn member_update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (thread, now) = (some_thread(scene), scene.now);
+    let thread = some_thread(scene);
+    let now = scene.now;
     if let Some(open) = find(scene, &thread) {
         open.joined = Some(now);
     }
@@ -104,7 +107,8 @@ pub(super) fn member_update(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// THREAD_MEMBERS_UPDATE: a user joined, and another one may have left.
 pub(super) fn members_update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (thread, user) = (some_thread(scene), scene.someone());
+    let thread = some_thread(scene);
+    let user = scene.someone();
     let members = 1 + scene.below(Thread::COUNTED - 1);
     if let Some(open) = find(scene, &thread) {
         open.members = members;

@@ -10,7 +10,8 @@ use crate::world::{
 /// VOICE_STATE_UPDATE: a member joins, moves, mutes or leaves. The number of members in voice channels stays about the
 /// same.
 pub(super) fn state_update(json: &mut Json, scene: &mut Scene<'_>) {
-    let (user, look) = (scene.someone(), scene.any());
+    let user = scene.someone();
+    let look = scene.any();
     let channel = scene.guild.channel(scene.guild.voice_channel(look >> 8));
     // At most 63, one less than the list's maximum length.
     let enough = (look >> 40) as usize % (2 * scene.guild.in_voice() as usize + 3);
@@ -64,7 +65,8 @@ pub(super) fn server_update(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// VOICE_CHANNEL_EFFECT_SEND: a member sends an emoji effect.
 pub(super) fn effect(json: &mut Json, scene: &mut Scene<'_>) {
-    let (user, look) = (scene.someone(), scene.any());
+    let user = scene.someone();
+    let look = scene.any();
     json.id("channel_id", scene.guild.channel(scene.guild.voice_channel(look)));
     json.id("guild_id", scene.guild.id.0);
     json.id("user_id", user.id());

@@ -203,7 +203,8 @@ impl Machines {
 
     /// From now on, users write a message at this interval.
     pub fn keep_writing(&mut self, every: Duration) {
-        let (discord, sent) = (Arc::clone(&self.nodes.discord), self.sent.clone());
+        let discord = Arc::clone(&self.nodes.discord);
+        let sent = self.sent.clone();
         self.users = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             // The simulator knows a guild once its shard has connected. A bot without apolo has one shard.
             let totals = [quiet_discord().recommended_shards, ShardTotal::ONE];

@@ -55,7 +55,8 @@ pub(super) fn is_isolated() -> bool {
         skips::skip("three machines need root, unshare, and ip with bridges");
         return false;
     }
-    let (thread, mut test) = (std::thread::current(), isolated());
+    let thread = std::thread::current();
+    let mut test = isolated();
     test.arg(env::current_exe().expect("a path")).args([
         "--include-ignored",
         "--nocapture",
@@ -72,7 +73,8 @@ pub(crate) const fn host(nth: usize) -> [u8; 4] {
 
 /// The words that run the command after them on a machine.
 pub(crate) fn enter(nth: usize) -> Vec<String> {
-    let (name, script) = (name(nth), "hostname \"$0\"; exec \"$@\"");
+    let name = name(nth);
+    let script = "hostname \"$0\"; exec \"$@\"";
     let words = ["ip", "netns", "exec", &name, "unshare", "--uts", "sh", "-ec", script, &name];
     words.map(str::to_owned).into()
 }

@@ -187,7 +187,8 @@ impl Plan {
                 Some((Habit::Fragile, dice.pick(&sets).to_vec()))
             }
         };
-        let (troubles, gap) = (self.troubles(dice), dice.pick(&[0, 1, 2, 3, 5, 8]));
+        let troubles = self.troubles(dice);
+        let gap = dice.pick(&[0, 1, 2, 3, 5, 8]);
         let steps = vec![(0, troubles[0]), (gap, troubles[1])];
         let mut round = Round { leader: dice.pick(&ROLES), habit, steps };
         round.make_possible(dice);
@@ -208,7 +209,8 @@ impl Plan {
     /// Two troubles in any order. At least one needs a new process of the bot.
     fn troubles(&self, dice: &mut Dice) -> [Step; 2] {
         use Step::{Block, Crash, Cut, Deploy, Hang, PowerOff, Restart};
-        let (home, any) = (Role::Home, dice.pick(&ROLES));
+        let home = Role::Home;
+        let any = dice.pick(&ROLES);
         let first =
             dice.pick(&[Hang, Crash, Deploy(any), Restart(home), Cut(home), PowerOff(home)]);
         // No machine has two troubles.

@@ -51,7 +51,8 @@ impl Machines {
     /// Causes each trouble so many seconds after the one before it. Waits for the end of all restarts and deploys, and
     /// returns what each `apolo deploy` has said.
     pub async fn suffer(&mut self, troubles: &[(u64, Trouble)]) -> Vec<Output> {
-        let (mut pending, mut due) = (PendingTroubles::default(), Instant::now());
+        let mut pending = PendingTroubles::default();
+        let mut due = Instant::now();
         for &(seconds, trouble) in troubles {
             let pause = Duration::from_secs(seconds);
             due += pause;

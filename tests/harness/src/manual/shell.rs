@@ -29,7 +29,9 @@ pub fn commands(page: &str) -> Vec<Command> {
 }
 
 fn parse(script: &str) -> Vec<Command> {
-    let (mut found, mut command, mut word) = (Vec::new(), Command::default(), String::new());
+    let mut found = Vec::new();
+    let mut command = Command::default();
+    let mut word = String::new();
     let mut redirected = false;
     let mut chars = script.chars().peekable();
     while let Some(c) = chars.next() {

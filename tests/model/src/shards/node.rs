@@ -46,7 +46,8 @@ impl Connection {
 impl Node {
     /// `None` if the node has applied the whole log.
     pub(super) fn apply(&mut self, protocol: &Protocol) -> Option<()> {
-        let (epoch, entry) = (self.facts.epoch, *self.unapplied.first()?);
+        let epoch = self.facts.epoch;
+        let entry = *self.unapplied.first()?;
         self.unapplied.remove(0);
         self.facts.apply(entry, protocol);
         if self.facts.epoch != epoch {

@@ -203,7 +203,8 @@ impl Protocol {
 
     fn may_promise(&self, cluster: &Cluster, node: usize) -> bool {
         let Some((named, _)) = cluster.request else { return false };
-        let (voter, applied) = (cluster.voters[node], cluster.applied(node));
+        let voter = cluster.voters[node];
+        let applied = cluster.applied(node);
         let is_asked = self.memberships[named.position].iter().any(|half| half.contains(&node));
         let has_started = cluster.restarted != Some(node) || applied.contains(&Entry::StartNode);
         let is_current = last_membership(applied).position + 1 >= voter.stored.position;

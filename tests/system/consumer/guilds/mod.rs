@@ -125,7 +125,8 @@ pub(crate) fn comparable(mut guild: Value) -> Value {
 async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_bot_were_killed() {
     let discord = discord_for_kills(SHARDS, 400.0).await;
     let directory = tempfile::tempdir().expect("a directory");
-    let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
+    let data = directory.path().join("data");
+    let places = [free_address(), free_address()];
     let kills = async {
         for _ in 0..3 {
             let _killed_at_the_end = start_node(&discord, &data, places);
@@ -173,7 +174,8 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
     }
     assert!(has_caught_up, "not all events are handled: {:?}", discord.truth().sessions);
     drop(first);
-    let (mut last, mut told) = (subscribed(places[0]).await, Told::default());
+    let mut last = subscribed(places[0]).await;
+    let mut told = Told::default();
     while told.guilds.len() < truth.len() {
         let frame = last.hear().await.expect("it goes on");
         told.hear(&mut last, &frame).await;
@@ -207,7 +209,8 @@ async fn a_consumer_that_got_a_damaged_copy_gets_all_guilds_and_their_list_after
     let mut consumer = Consumer::connect(beside.address).await;
     consumer.say(&json!({ "type": "subscribe", "guilds": true })).await;
 
-    let (mut listed, mut came) = (0, 0);
+    let mut listed = 0;
+    let mut came = 0;
     while (listed, came) != (all, all) {
         let frame = consumer.hear().await.expect("it goes on");
         if frame["type"] == "guilds" {

@@ -98,12 +98,15 @@ async fn run(seed: u64, rounds: usize) {
     (0..3).for_each(|nth| give(&machines, nth, "prepares", 2));
     machines.form(&plan.flags()).await;
     machines.keep_writing(WRITE_EVERY);
-    let (record, pending) = (Record::new(&machines), PendingTroubles::default());
+    let record = Record::new(&machines);
+    let pending = PendingTroubles::default();
     let mut trial = Trial { plan: &plan, machines, record, pending };
 
     let result = trial.run().await;
 
-    let (library, record, seconds) = (plan.library, &trial.record, began.elapsed().as_secs());
+    let library = plan.library;
+    let record = &trial.record;
+    let seconds = began.elapsed().as_secs();
     let outcome = if result.is_ok() { "passed" } else { "FAILED" };
     let _ = writeln!(stderr(), "seed {seed} {outcome} in {seconds} s: {library:?}; {record}");
     if let Err(failure) = result {

@@ -183,7 +183,9 @@ impl Record {
                 from + DOWN_FROM <= at && at + ANSWERS_WITHIN < to
             };
             if let Some((from, _)) = gaps(&self.worked_at).find(is_down) {
-                let (node, when, down) = (name(nth), at - self.began, at - from);
+                let node = name(nth);
+                let when = at - self.began;
+                let down = at - from;
                 return Err(format!(
                     "{node} said \"healthy\" at {when:.1?}, when the bot had been down for {down:.1?}"
                 ));
@@ -225,8 +227,8 @@ impl MachineOutput {
 impl Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let longest = gaps(&self.answered_at).map(|(from, to)| to - from).max().unwrap_or_default();
-        let (lost, repeats) =
-            (self.lost().len(), self.answers.values().map(|count| count - 1).sum::<usize>());
+        let lost = self.lost().len();
+        let repeats = self.answers.values().map(|count| count - 1).sum::<usize>();
         write!(
             f,
             "longest outage {:.1} s; {} messages, {lost} lost, {} counted, {repeats} repeats, {} handlers cut short",

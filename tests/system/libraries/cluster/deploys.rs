@@ -32,7 +32,9 @@ async fn is_deployed_as_if_connected_directly(script: Script) {
     assert_eq!(reminders.len(), stored.len());
     drop(direct);
 
-    let (mut all, mut running, mut chat) = (Vec::<Bot>::new(), 0, None);
+    let mut all = Vec::<Bot>::new();
+    let mut running = 0;
+    let mut chat = None;
     for (round, total) in [1, 3, 5, 16].into_iter().enumerate() {
         let shards: Vec<_> = (0..total).collect();
         let shares = shards.chunks(if total == 3 { 1 } else { shards.len() });

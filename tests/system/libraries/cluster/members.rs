@@ -110,7 +110,8 @@ async fn keeps_its_members(guilds: u64, settings: &[&str]) -> [Duration; 2] {
     let mut bot = SCRIPT.start(&format!("http://{}", nodes.gateway(first)));
     until_within(FIRST_START_WITHIN, "the bot is ready", async || bot.is_ready()).await;
     bot.knows(|| Share::ALL.guilds(&nodes)).await;
-    let (discord, nicknames) = (Arc::clone(&nodes.discord), nicknames(&mut bot).await);
+    let discord = Arc::clone(&nodes.discord);
+    let nicknames = nicknames(&mut bot).await;
     let mut members = Members { discord, guilds: nodes.guilds(), nicknames, changes: 0 };
 
     let after_crash = members.change_during(restart(&mut bot, &nodes, first)).await;
@@ -161,7 +162,8 @@ async fn has_the_right_members_after_a_failed_successor(script: Script) {
         bot.ready().await;
         bot
     };
-    let (mut old, mut new) = (start(0).await, start(1).await);
+    let mut old = start(0).await;
+    let mut new = start(1).await;
     let kinds = [EventKind::MemberRemove, EventKind::MemberAdd].into_iter().cycle();
     let changes = nodes.guilds().into_iter().zip(kinds);
     let happened = changes.filter(|(guild, kind)| nodes.discord.happen(*guild, *kind).is_ok());

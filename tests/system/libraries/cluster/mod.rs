@@ -36,7 +36,8 @@ impl Share<'_> {
     /// Starts a bot with habits, whose database has settings and a reminder for each of the `stored` guilds.
     fn start(self, script: Script, url: &str, stored: &[GuildId]) -> Bot {
         let stored = json!(texts(stored)).to_string();
-        let (shards, total) = (json!(self.shards).to_string(), self.total.to_string());
+        let shards = json!(self.shards).to_string();
+        let total = self.total.to_string();
         script.run(url, &[("STORED", &stored), ("SHARDS", &shards), ("SHARD_COUNT", &total)])
     }
 

@@ -54,7 +54,8 @@ fn longest_wait(bot: &Bot, known: usize) -> i64 {
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn bots_go_on_through_many_reshardings() {
     let mut nodes = Nodes::start(3, &["--repeats=on"]).await;
-    let (service, stored) = (Service::start(vec![nodes.gateway(0)]).await, nodes.guilds());
+    let service = Service::start(vec![nodes.gateway(0)]).await;
+    let stored = nodes.guilds();
     let shares = match setting("TRIAL_BOT_SHARDS", 5) {
         1 => vec![Share::ALL],
         _ => vec![Share { shards: &[0, 1, 2], total: 5 }, Share { shards: &[3, 4], total: 5 }],
@@ -64,7 +65,8 @@ async fn bots_go_on_through_many_reshardings() {
     for bot in &mut bots {
         bot.ready().await;
     }
-    let (mut pauses, has_kills) = (Vec::new(), setting("TRIAL_KILLS", 0) > 0);
+    let mut pauses = Vec::new();
+    let has_kills = setting("TRIAL_KILLS", 0) > 0;
 
     for (total, round) in [16, 24, 7].into_iter().cycle().zip(0..setting("TRIAL_RESHARDINGS", 20)) {
         // The bots move to the spared node when their entry node is killed.
@@ -74,8 +76,10 @@ async fn bots_go_on_through_many_reshardings() {
         assert!(nodes.reshard(spared, "--end-calls").await.status.success());
         let known: Vec<_> = bots.iter().map(|bot| bot.reports("message").len()).collect();
         let identifies = nodes.discord.truth().identifies_accepted;
-        let (rate, repeats) = (setting("TRIAL_RATE", 500), repeated(&bots, &[]).await);
-        let (chat, changed) = (Chat::at(&nodes, rate), nodes.change_total(spared, total));
+        let rate = setting("TRIAL_RATE", 500);
+        let repeats = repeated(&bots, &[]).await;
+        let chat = Chat::at(&nodes, rate);
+        let changed = nodes.change_total(spared, total);
         until("it begins", async || nodes.side_set(spared).await.is_some()).await;
         if has_kills {
             let leaders = kill_at_each_stage(&mut nodes, spared, round as usize / 2).await;

@@ -53,7 +53,8 @@ impl Bots {
 
     /// The guilds in all the bots' caches together, and the ids that more than one bot has.
     pub(super) async fn cache(&mut self) -> (Guilds, Vec<String>) {
-        let (mut guilds, mut twice) = (Guilds::default(), Vec::new());
+        let mut guilds = Guilds::default();
+        let mut twice = Vec::new();
         // A process that has just replaced another one is not ready yet.
         for bot in self.running().filter(|bot| bot.is_ready()) {
             twice.extend(guilds.add(bot.cache().await));

@@ -31,7 +31,8 @@ pub(super) struct Gateway {
 impl Gateway {
     /// Starts the processes, which send a reminder and join a call in each guild.
     pub(super) async fn start(nodes: &Nodes) -> (Self, Bots) {
-        let (service, stored) = (Service::start(vec![nodes.gateway(0)]).await, nodes.guilds());
+        let service = Service::start(vec![nodes.gateway(0)]).await;
+        let stored = nodes.guilds();
         let calls = stored.iter().copied().collect();
         let gateway = Self { service, entry: 0, calls, dropped: None, rejoined: 0 };
         let mut bots = Bots::new((0..SCRIPTS.len()).map(|nth| gateway.start_bot(nth, &stored)));
@@ -77,7 +78,8 @@ impl Gateway {
 
     /// Checks that each process has its own guilds, gets the clicks on its menus, and has lost nothing else.
     pub(super) async fn is_unharmed(&mut self, nodes: &Nodes, bots: &mut Bots) {
-        let (discord, guilds) = (&nodes.discord, nodes.guilds());
+        let discord = &nodes.discord;
+        let guilds = nodes.guilds();
         for (bot, nth) in bots.running().zip(0..) {
             let own = guilds.iter().filter(|guild| (guild.0 >> 22) % 2 == u64::from(nth));
             let click = |guild: &_| happen(discord, *guild, EventKind::InteractionCreate);

@@ -37,7 +37,8 @@ async fn bots_lose_nothing_when_a_process_is_killed_or_a_session_is_dropped() {
 #[ignore = "it takes minutes"]
 async fn bots_on_the_gateway_lose_nothing_in_a_long_trial() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
-    let (kills, seed) = (number("TRIAL_KILLS").unwrap_or(10), number("TRIAL_SEED").unwrap_or(1));
+    let kills = number("TRIAL_KILLS").unwrap_or(10);
+    let seed = number("TRIAL_SEED").unwrap_or(1);
     let Some(mut trial) = Trial::start(NODES, seed).await else { return };
     let mut killed = 0;
     while killed < kills {

@@ -20,7 +20,8 @@ struct Cache {
 
 impl Cache {
     fn bot(self: &Arc<Self>) -> ClosureBot {
-        let (taking, handling) = (Arc::clone(self), Arc::clone(self));
+        let taking = Arc::clone(self);
+        let handling = Arc::clone(self);
         ClosureBot::default()
             .on_guild(move |_, guild| {
                 assert_eq!(guild.name(), "GUILD_CREATE");
@@ -105,7 +106,8 @@ async fn a_guild_from_an_outdated_copy_comes_again_after_the_repair() {
     stop_after_its_guilds(node.expect("it starts")).await;
     crate::relay::damage::cut_in_half(&directory.path().join("guilds/0"));
 
-    let (came, again) = (Mutex::new(BTreeSet::new()), Arc::new(AtomicU64::new(0)));
+    let came = Mutex::new(BTreeSet::new());
+    let again = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&again);
     let bot = ClosureBot::default().on_guild(move |_, guild| {
         let is_new = came.lock().expect("no panic").insert(guild.guild());

@@ -236,7 +236,9 @@ impl<'a> Play<'a> {
     async fn until(&mut self, what: &str, mut holds: impl AsyncFnMut(&mut Self) -> bool) {
         let deadline = Instant::now() + DEADLINE;
         while !holds(self).await {
-            let (way, act, now) = (self.host.way, self.act, Instant::now());
+            let way = self.host.way;
+            let act = self.act;
+            let now = Instant::now();
             assert!(now < deadline, "{way:?}, in the act `{act}`, not in time: {what}");
             if self.host.revive().await {
                 self.outcome.count(act, "aside service has ended");

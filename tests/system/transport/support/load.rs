@@ -21,9 +21,12 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn between(one: (&Transport, u64), other: (&Transport, u64)) -> Self {
-        let (answered, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let answered = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
         let tasks = [(one.0, other.1), (other.0, one.1)].map(|(from, to)| {
-            let (from, answered, stop) = (from.clone(), answered.clone(), stop.clone());
+            let from = from.clone();
+            let answered = answered.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 while !stop.load(SeqCst) {
                     let asked = from.request(NodeId(to), Protocol::Ipc, b"load", PATIENCE).await;

@@ -69,7 +69,8 @@ async fn carry(
         if let std::collections::btree_map::Entry::Vacant(vacant) = inside.entry(from) {
             let socket = Arc::new(UdpSocket::bind(anywhere()).await.expect("a port"));
             vacant.insert(socket.clone());
-            let (outside, mute) = (outside.clone(), mute.clone());
+            let outside = outside.clone();
+            let mute = mute.clone();
             backs.spawn(async move {
                 let mut buffer = vec![0; 65536];
                 loop {

@@ -30,7 +30,8 @@ pub(super) async fn balance(
     gateways: Vec<SocketAddr>,
     seen: watch::Receiver<PolledNodes>,
 ) {
-    let (mut connections, mut chosen) = (JoinSet::new(), None);
+    let mut connections = JoinSet::new();
+    let mut chosen = None;
     loop {
         let Ok((bot, _)) = listener.accept().await else {
             sleep(ACCEPT_AGAIN_AFTER).await;

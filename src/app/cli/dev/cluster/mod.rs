@@ -105,7 +105,8 @@ pub(super) async fn run(
     let log = logs(&config, screen.is_some(), &temporary)?;
     let kept = arguments.flags.has("data-dir");
     let root = if kept { config.data_dir.as_path() } else { temporary.path() };
-    let (stop, at_once) = (CancellationToken::new(), CancellationToken::new());
+    let stop = CancellationToken::new();
+    let at_once = CancellationToken::new();
     tokio::spawn(interrupted(stop.clone(), at_once.clone()));
 
     let mut children = plan(arguments, &simulator, root, &config)?;
@@ -295,7 +296,8 @@ impl ClusterRun {
                 () = stop.cancelled() => break,
                 _ = ticks.tick() => {}
             }
-            let (up, message) = (connected(&self.simulator.truth()), self.waits_for());
+            let up = connected(&self.simulator.truth());
+            let message = self.waits_for();
             if up > 0 {
                 bar.set_message(format!("{} identifies at a time", arguments.max_concurrency));
             } else if let Some(message) = message {
@@ -359,7 +361,8 @@ impl ClusterRun {
         limit: Option<Instant>,
     ) -> Result<(), CommandFailure> {
         let every = if self.picture.is_term() { DRAW_EVERY } else { TELL_EVERY };
-        let (mut next_draw, mut last) = (Instant::now(), None);
+        let mut next_draw = Instant::now();
+        let mut last = None;
         let mut ticks = looks();
         let mut copied = pin!(until_guilds_are_copied(Arc::clone(&self.clients)).fuse());
         while !stop.is_cancelled() && limit.is_none_or(|limit| Instant::now() < limit) {
@@ -392,7 +395,8 @@ impl ClusterRun {
         if let Some(view) = &self.seen.borrow().view {
             self.last_view = Some(view.clone());
         }
-        let (truth, view) = (self.truth(), &self.last_view);
+        let truth = self.truth();
+        let view = &self.last_view;
         let chat = &mut self.panel.chat;
         let mut lines =
             self.deaths.tend(&mut self.children, view.as_ref(), &truth, self.total, chat)?;

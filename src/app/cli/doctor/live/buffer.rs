@@ -53,8 +53,8 @@ async fn leave_unacknowledged(
     let after = session.freeze_named(u64::MAX);
     session.asked_at = None;
     let made = session.make_events(count, session.source).await;
-    let (events, asked_at) =
-        (session.last() - after, session.asked_at.map(|sequence| sequence - after));
+    let events = session.last() - after;
+    let asked_at = session.asked_at.map(|sequence| sequence - after);
     let (events, end) = match made {
         Ok(0) => (0, Ok(Replay::Came { came: 0, wanted: 0 })),
         Ok(_) => (events, Ok(session.replay(after, None).await?)),
@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn only_a_buffer_that_is_smaller_than_assumed_is_a_problem() {
         let came = |came, wanted| Ok(Replay::Came { came, wanted });
-        let (refused, ended) = (Ok(Replay::Refused(String::new())), Err(String::new()));
+        let refused = Ok(Replay::Refused(String::new()));
+        let ended = Err(String::new());
         let cases = [
             (200, None, came(200, 200), CheckVerdict::Ok),
             (200, Some(100), came(100, 200), CheckVerdict::Ok),

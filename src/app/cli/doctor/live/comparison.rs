@@ -21,7 +21,8 @@ pub(super) fn compare(
         let is_shared = event.guild.is_some_and(|guild| shared.contains(&guild));
         is_shared && watched.contains(&event.at) && event.name != "GUILD_CREATE"
     };
-    let (mut compared, mut unpaired) = (0, BTreeMap::<&str, u32>::new());
+    let mut compared = 0;
+    let mut unpaired = BTreeMap::<&str, u32>::new();
     for (own, other) in [(first, second), (second, first)] {
         let mut partners = BTreeMap::<u64, u32>::new();
         for event in other {
@@ -64,7 +65,8 @@ mod tests {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let event = |&[guild, fingerprint, second]: &[u64; 3]| {
-            let (name, guild) = ("TYPING_START".to_owned(), Some(GuildId(guild)));
+            let name = "TYPING_START".to_owned();
+            let guild = Some(GuildId(guild));
             NotedEvent { name, guild, fingerprint, at: at(second) }
         };
         let [first, second] =

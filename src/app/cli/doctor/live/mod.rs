@@ -157,7 +157,8 @@ async fn compare_events(
     let span = humantime::format_duration(watch);
     tell(&format!("For the next {span}, write messages and add reactions in the guild {guild}."));
     let from = Instant::now() + LAG_MAX;
-    let (watched, end) = (from..from + watch, from + watch + LAG_MAX);
+    let watched = from..from + watch;
+    let end = from + watch + LAG_MAX;
     tokio::try_join!(first.listen_until(end), second.listen_until(end))?;
     Ok(comparison::compare([&first.events, &second.events], &second.guilds, &watched))
 }

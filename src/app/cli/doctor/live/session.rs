@@ -200,7 +200,8 @@ impl<'a> TrialSession<'a> {
         count: usize,
         source: EventSource,
     ) -> Result<usize, Interruption> {
-        let (after, mut requests_left) = (self.last(), count);
+        let after = self.last();
+        let mut requests_left = count;
         let mut end = Instant::now()
             + match source {
                 EventSource::Requests => ANSWER_WITHIN,
@@ -400,7 +401,8 @@ impl<'a> TrialSession<'a> {
             self.numbered.insert(sequence, NumberedEvent { hash, is_answer });
         }
         if let Some(fingerprint) = fingerprint(&name, json, [INTENTS; 2]) {
-            let (guild, at) = (guild_of(&name, json), Instant::now());
+            let guild = guild_of(&name, json);
+            let at = Instant::now();
             self.events.push(NotedEvent { name, guild, fingerprint, at });
         }
         Ok(())

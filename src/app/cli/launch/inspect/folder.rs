@@ -87,7 +87,8 @@ impl BotFolder {
 
     pub(super) fn code(&self) -> Option<CodeVersion> {
         self.is_complete.filter(|is_complete| *is_complete)?;
-        let (mut all, mut files) = (crc32fast::Hasher::new(), 0);
+        let mut all = crc32fast::Hasher::new();
+        let mut files = 0;
         for (path, file) in self.code_files() {
             all.update(path.as_os_str().as_bytes());
             all.update(&file.checksum.to_le_bytes());
@@ -124,12 +125,14 @@ impl BotFolder {
         }
         let identity = |metadata: &Metadata| (metadata.dev(), metadata.ino());
         let data_dir = fs::metadata(&self.data_dir).ok().as_ref().map(identity);
-        let (mut folders, mut seen) = (VecDeque::from([PathBuf::new()]), 0);
+        let mut folders = VecDeque::from([PathBuf::new()]);
+        let mut seen = 0;
         while let Some(folder) = folders.pop_front() {
             let entries = fs::read_dir(self.root.join(&folder)).into_iter().flatten().flatten();
             let entries: Vec<_> = entries.take(FOLDER_ENTRIES_MAX).collect();
             let has = |name: &str| entries.iter().any(|entry| entry.file_name() == name);
-            let (is_top, is_full) = (seen == 0, entries.len() == FOLDER_ENTRIES_MAX);
+            let is_top = seen == 0;
+            let is_full = entries.len() == FOLDER_ENTRIES_MAX;
             let is_project = is_top || has("package.json");
             seen += entries.len();
             for entry in if is_top || !has("pyvenv.cfg") { &entries[..] } else { &[] } {

@@ -39,8 +39,9 @@ struct Manifest {
 impl BuiltCode {
     /// `compiled` has the built files in other folders. Reads only those that have changed. `None` if there is too much.
     pub(super) fn scan(&mut self, root: &Path, compiled: Vec<PathBuf>) -> Option<u32> {
-        let (mut paths, mut folders, mut seen) =
-            (compiled, Vec::from(OUTPUT.map(PathBuf::from)), 0);
+        let mut paths = compiled;
+        let mut folders = Vec::from(OUTPUT.map(PathBuf::from));
+        let mut seen = 0;
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(root.join(&folder)).into_iter().flatten().flatten() {
                 seen += 1;

@@ -64,18 +64,22 @@ impl Inspector {
         reports: RunningReports,
     ) -> ! {
         let mut folder = BotFolder::new(bot_folder().into(), self.data_dir.clone());
-        let (mut built, mut had_new_token) = (BuiltCode::default(), false);
+        let mut built = BuiltCode::default();
+        let mut had_new_token = false;
         let mut last_deploy = host.copies().deploy;
         let mut replacements = supervisor.replacements.subscribe();
         let mut last_replacement = *replacements.borrow();
         loop {
-            let (copies, began) = (host.copies(), Instant::now());
+            let copies = host.copies();
+            let began = Instant::now();
             let replacement = *replacements.borrow_and_update();
             let is_deployed = last_deploy != copies.deploy || last_replacement != replacement;
             last_deploy = copies.deploy;
             last_replacement = replacement;
-            let (running, is_alone) = (reports.clone(), host.is_alone());
-            let (data_dir, token) = (self.data_dir.clone(), self.token.clone());
+            let running = reports.clone();
+            let is_alone = host.is_alone();
+            let data_dir = self.data_dir.clone();
+            let token = self.token.clone();
             let scan = move || {
                 let tokens = token.zip(bots_token());
                 let has_new_token = tokens.is_some_and(|(old, new)| old.expose() != new.expose());

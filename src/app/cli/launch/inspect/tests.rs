@@ -45,7 +45,8 @@ impl Checkout {
 
 #[test]
 fn only_the_text_of_the_sources_is_code() {
-    let (mut one, mut other) = (Checkout::new(), Checkout::new());
+    let mut one = Checkout::new();
+    let mut other = Checkout::new();
     let beside = ".env levels.json config.json bot.log dist/bot.js lib/pay.js lib/pay.d.ts app.min.js \
                   node_modules/a/b.js env/bin/a.py .git/a.sh package-lock.json web/out/a.js";
     [&one, &other].iter().for_each(|checkout| checkout.add("web/package.json", "{}"));

@@ -26,7 +26,8 @@ impl LineSplitter {
     /// Takes bytes, of which only the last may end a line. Returns that line.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Option<String> {
         let ended = bytes.strip_suffix(b"\n");
-        let (part, room) = (ended.unwrap_or(bytes), LINE_BYTES_MAX + 1 - self.begun.len());
+        let part = ended.unwrap_or(bytes);
+        let room = LINE_BYTES_MAX + 1 - self.begun.len();
         self.begun.extend_from_slice(&part[..part.len().min(room)]);
         ended.map(|_| self.end_line())
     }

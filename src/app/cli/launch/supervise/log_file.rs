@@ -66,7 +66,8 @@ struct FileReader {
 impl LogFile {
     /// Starts the thread that reads the file of this descriptor.
     pub(super) fn follow(descriptor: RawFd) -> io::Result<Self> {
-        let (path, (writers, added)) = (format!("/proc/self/fd/{descriptor}"), mpsc::channel());
+        let path = format!("/proc/self/fd/{descriptor}");
+        let (writers, added) = mpsc::channel();
         let reader =
             FileReader { file: File::open(&path)?, writers: Vec::new(), taken: 0, skipped: 0 };
         thread::Builder::new().name("bot-output".to_owned()).spawn(move || reader.run(&added))?;
@@ -152,7 +153,8 @@ impl FileWriter {
     fn read(&mut self, mut file: &File, from: u64) -> io::Result<()> {
         file.seek(SeekFrom::Start(from))?;
         let mut written = BufReader::new(file.take(self.offset.saturating_sub(from)));
-        let (mut part, now) = (Vec::new(), UnixMillis::now());
+        let mut part = Vec::new();
+        let now = UnixMillis::now();
         while (&mut written).take(PART_BYTES_MAX).read_until(b'\n', &mut part)? > 0 {
             if let Some(line) = self.lines.take(without_own_line(&part)) {
                 self.kept.push(line, now);

@@ -97,7 +97,8 @@ impl OutputCapture {
         let identity = |file: &File| {
             file.metadata().map(|metadata| format!("{}:{}", metadata.dev(), metadata.ino()))
         };
-        let (mut this, of_errors) = (Self::default(), identity(&errors)?);
+        let mut this = Self::default();
+        let of_errors = identity(&errors)?;
         let is_shared = identity(&output)? == of_errors;
         let errors = this.add(errors, &FILES[1])?;
         let output = if is_shared { errors.try_clone()? } else { this.add(output, &FILES[0])? };
@@ -134,7 +135,8 @@ impl OutputCapture {
         } else {
             io::pipe().map(|(reader, writer)| (reader.into(), writer.into()))?
         };
-        let (modes, is_busy) = (tcgetattr(&end).ok(), AtomicBool::new(false));
+        let modes = tcgetattr(&end).ok();
+        let is_busy = AtomicBool::new(false);
         let channel = OutputChannel { source: source.into(), destination, modes, is_busy };
         channel.resize();
         self.channels.push(channel);
@@ -148,18 +150,21 @@ impl OutputCapture {
         pid: u32,
         bot_shard: Option<u32>,
     ) -> io::Result<PassedOutput> {
-        let (kept, mut channels) = (node.of_process(pid, bot_shard), CHANNELS.lock().unpoisoned());
+        let kept = node.of_process(pid, bot_shard);
+        let mut channels = CHANNELS.lock().unpoisoned();
         channels.retain(|channel| channel.strong_count() > 0);
         let group = Pid::from_raw(pid.cast_signed()).expect("no process has the id 0");
         for (file, end, offset) in self.files {
-            let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
+            let kept = kept.clone();
+            let lines = LineSplitter::new(Arc::clone(&node.secrets));
             file.add(FileWriter { group, end, offset, lines, kept });
         }
         let mut passed = PassedOutput::default();
         for channel in self.channels.into_iter().map(Arc::new) {
             channels.push(Arc::downgrade(&channel));
             passed.channels.push(Arc::downgrade(&channel));
-            let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
+            let kept = kept.clone();
+            let lines = LineSplitter::new(Arc::clone(&node.secrets));
             thread::Builder::new()
                 .name("bot-output".to_owned())
                 .spawn(move || channel.pass_on(lines, &kept))?;
@@ -211,7 +216,8 @@ impl OutputChannel {
     }
 
     fn pass_on(&self, mut lines: LineSplitter, kept: &ProcessOutput) {
-        let (mut buffer, mut modes) = (vec![0; READ_BYTES], self.modes.clone());
+        let mut buffer = vec![0; READ_BYTES];
+        let mut modes = self.modes.clone();
         loop {
             self.is_busy.store(false, Ordering::SeqCst);
             if let Some(known) = &mut modes {
@@ -227,8 +233,8 @@ impl OutputChannel {
                 Ok(0) | Err(_) => break,
                 Ok(count) => count,
             };
-            let (parts, now) =
-                (buffer[..count].split_inclusive(|byte| *byte == b'\n'), UnixMillis::now());
+            let parts = buffer[..count].split_inclusive(|byte| *byte == b'\n');
+            let now = UnixMillis::now();
             parts.clone().filter_map(|part| lines.take(part)).for_each(|line| kept.push(line, now));
             // Line by line, because a pipe mixes long writes with those of others. A closed output must not end the bot.
             parts.for_each(|part| {

@@ -65,7 +65,8 @@ pub(in crate::app::cli) fn catch_bot_signals(
     }
     let mut caught = caught(&kinds).map_err(|error| not_started(&error))?;
     let signals = Arc::<ReceivedSignals>::default();
-    let (own, stop) = (signals.clone(), stop.clone());
+    let own = signals.clone();
+    let stop = stop.clone();
     tokio::spawn(async move {
         while let Some(kind) = caught.next().await {
             take(&own, kind, terminal.as_ref(), &stop).await;

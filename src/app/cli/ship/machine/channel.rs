@@ -58,8 +58,8 @@ impl Channel {
         thread::Builder::new().spawn(move || {
             io::stdin().lines().map_while(Result::ok).all(|line| read.blocking_send(line).is_ok())
         })?;
-        let ((incoming, requests), broken) =
-            (mpsc::channel(REQUESTS_MAX), CancellationToken::new());
+        let (incoming, requests) = mpsc::channel(REQUESTS_MAX);
+        let broken = CancellationToken::new();
         let guard = broken.clone().drop_guard();
         let watch = tokio::spawn(async move {
             let _guard = guard;

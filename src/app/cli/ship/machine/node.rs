@@ -118,7 +118,8 @@ impl OwnNode {
     }
 
     pub(super) async fn await_moves(&self, nodes: &[String]) -> Result<Cluster, String> {
-        let (late, mut has_told) = (Instant::now() + MOVES_WITHIN, false);
+        let late = Instant::now() + MOVES_WITHIN;
+        let mut has_told = false;
         loop {
             let cluster = self.look().await?;
             let stuck =
@@ -212,7 +213,8 @@ impl OwnNode {
             resumed = self.resume() => resumed?,
             why = self.trial_failure() => return Err(why),
         }
-        let (ready, began) = (self.look().await?, Instant::now());
+        let ready = self.look().await?;
+        let began = Instant::now();
         while began.elapsed() < self.limit + TRIAL_AND_STOP {
             sleep(LOOK_EVERY).await;
             let now = self.look().await?;
@@ -240,7 +242,8 @@ impl OwnNode {
         {
             self.reporter.doing(format!("draining {node}, until it has the code")).await;
             // The note comes first, so that no drain is forgotten.
-            let (key, value) = (node.to_owned(), KvText::Text("drained".to_owned()));
+            let key = node.to_owned();
+            let value = KvText::Text("drained".to_owned());
             let note = KvAsk::Put { key, value, ttl_ms: None, expected: Expected::Anything };
             self.ask::<KvDone>(note).await?;
             self.change(&["drain", node]).await?;

@@ -50,7 +50,8 @@ pub(super) async fn run(
         .expect("it has just started");
     // Without this process, nothing would hold the folder's lock for it.
     let _tether = GroupTether::of(group);
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
+    let output = child.stdout.take();
+    let errors = child.stderr.take();
     let shown = [
         tokio::spawn(show(output, reporter.clone())),
         tokio::spawn(show(errors, reporter.clone())),

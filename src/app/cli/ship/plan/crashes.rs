@@ -27,7 +27,8 @@ impl RunCrashes {
     /// Takes what a node has just said.
     pub(super) fn observe(&mut self, cluster: &Cluster, now: Instant) {
         for copy in cluster.running() {
-            let (bot_shard, (_, restarts)) = (copy.bot_shard, copy.starts);
+            let bot_shard = copy.bot_shard;
+            let (_, restarts) = copy.starts;
             let age = copy.crashed_ms_ago.map(Duration::from_millis);
             let replaced_for = self.replaced_at.get(&bot_shard).map(|began| now - *began);
             if age.zip(replaced_for).is_some_and(|(age, replaced_for)| age < replaced_for) {
@@ -64,7 +65,8 @@ mod tests {
 
     #[test]
     fn one_new_process_ends_the_run_with_its_second_crash() {
-        let (mut crashes, began) = (RunCrashes::default(), Instant::now());
+        let mut crashes = RunCrashes::default();
+        let began = Instant::now();
         let mut stops_at = |restarts, crashed_ms_ago| {
             let first =
                 PlacedCopy { starts: (1, restarts), crashed_ms_ago, ..PlacedCopy::default() };

@@ -76,7 +76,8 @@ impl Fake {
             is_host: true,
             ..Member::default()
         };
-        let (members, copies) = (NAMES.map(member).into(), vec![copy("b")]);
+        let members = NAMES.map(member).into();
+        let copies = vec![copy("b")];
         Self {
             cluster: Cluster { members, copies, can_replace: true, ..Cluster::default() },
             codes: NAMES.map(|_| code(commit(1), Some(commit(0)))),

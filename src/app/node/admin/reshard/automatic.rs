@@ -39,13 +39,15 @@ struct AutoResharder {
 impl ReshardAdmin {
     /// Adds shards whenever the bot needs them, and no node objects. Returns when Raft has ended.
     pub(crate) async fn follow_growth(self) {
-        let (leadership, beat) =
-            (self.resharder.raft().leadership(), self.resharder.raft().beat().clone());
+        let leadership = self.resharder.raft().leadership();
+        let beat = self.resharder.raft().beat().clone();
         let mut auto = AutoResharder { admin: self, retries: Retries::default(), begun: None };
-        let (mut seen, mut due) = (None, Instant::now());
+        let mut seen = None;
+        let mut due = Instant::now();
         while leadership.has_changed().is_ok() {
             beat.tick(LOOK_EVERY).await;
-            let (state, now) = (auto.admin.resharder.state(), Instant::now());
+            let state = auto.admin.resharder.state();
+            let now = Instant::now();
             let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
             auto.retries.follow(&state, now);
             let Some(shortage) = Shortage::of(&state) else {

@@ -51,7 +51,8 @@ pub(super) fn next_total(state: &State) -> Option<ShardTotal> {
     let live = state.guild_counts().iter().filter(|(id, _)| !id.is_side());
     let guilds: Vec<_> =
         live.flat_map(|(_, counts)| counts.guilds()).map(|count| count.guild).collect();
-    let (gateway, present) = (state.gateway()?, state.cluster_config()?.total);
+    let gateway = state.gateway()?;
+    let present = state.cluster_config()?.total;
     if state.has_refused_total() {
         return after_refusal(present, &guilds, gateway.recommended);
     }
@@ -105,7 +106,8 @@ pub(super) struct Retries {
 
 impl Retries {
     pub(super) fn follow(&mut self, state: &State, now: Instant) {
-        let (live, side) = (state.resharding().live, state.resharding().pending());
+        let live = state.resharding().live;
+        let side = state.resharding().pending();
         let grown = side.filter(|(side, _)| side.shards().len() > state.shards().len());
         let pending = grown.map(|(side, _)| side.set);
         if live != self.live {
@@ -160,8 +162,10 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_with_each_abort_up_to_a_day() {
-        let (begun, aborted) = (with_side_set(), with_limits(900));
-        let (mut retries, mut now) = (Retries::default(), Instant::now());
+        let begun = with_side_set();
+        let aborted = with_limits(900);
+        let mut retries = Retries::default();
+        let mut now = Instant::now();
 
         for hours in [1, 2, 4, 8, 16, 24, 24] {
             retries.follow(&begun, now);

@@ -41,8 +41,8 @@ impl ReshardAdmin {
     ///
     /// Why it is refused.
     pub async fn request(&self, request: ReshardRequest) -> Result<ReshardPlan, RequestError> {
-        let (options, state) =
-            (request.options().map_err(RequestError::Malformed)?, self.resharder.state());
+        let options = request.options().map_err(RequestError::Malformed)?;
+        let state = self.resharder.state();
         let unknown =
             || RequestError::Unavailable("the number of shards is not known yet".to_owned());
         let from = state.cluster_config().ok_or_else(unknown)?;
@@ -124,7 +124,8 @@ impl ReshardAdmin {
 
 /// `None` until the number of shards is known.
 pub(crate) fn view(state: &State, obstacle: Option<String>) -> Option<ReshardView> {
-    let (config, resharding) = (state.cluster_config()?, state.resharding());
+    let config = state.cluster_config()?;
+    let resharding = state.resharding();
     let sizes = state
         .shards()
         .iter()

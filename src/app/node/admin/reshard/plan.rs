@@ -25,7 +25,8 @@ pub(super) fn plan(
     to: ClusterConfig,
     nodes: &[(String, Option<NodeFacts>)],
 ) -> Result<ReshardPlan, String> {
-    let (resharding, needed) = (state.resharding(), to.total.get());
+    let resharding = state.resharding();
+    let needed = to.total.get();
     let from = state.cluster_config().unwrap_or(to);
     let mut plan = ReshardPlan {
         from: from.total.get(),
@@ -85,7 +86,8 @@ fn check_total(state: &State, total: ShardTotal) -> Result<(), String> {
     for size in state.guild_counts().values().flat_map(|counts| counts.guilds()) {
         sizes[shard_for_guild(size.guild, total).0 as usize] += 1;
     }
-    let (guilds, fullest) = (sizes.iter().sum(), sizes.iter().copied().max().unwrap_or_default());
+    let guilds = sizes.iter().sum();
+    let fullest = sizes.iter().copied().max().unwrap_or_default();
     if fullest > DISCORD_GUILDS_PER_SHARD_MAX {
         return Err(format!(
             "one of {total} shards would have {fullest} guilds, and Discord allows 2,500; choose more shards"
@@ -119,7 +121,8 @@ pub(in crate::app::node) fn identifies_left(
             halt.code
         ));
     }
-    let (left, reserve) = (ledger.limits().map_or(0, |limits| limits.remaining), ledger.reserve());
+    let left = ledger.limits().map_or(0, |limits| limits.remaining);
+    let reserve = ledger.reserve();
     let sessionless =
         state.shards().values().filter(|shard| !replaces && shard.session().is_none()).count()
             as u32;

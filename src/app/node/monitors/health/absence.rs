@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn an_absence_counts_from_the_last_sign_of_life_and_the_first_start_is_none() {
-        let (mut absence, start) = (BotAbsence::default(), Instant::now());
+        let mut absence = BotAbsence::default();
+        let start = Instant::now();
         let looks =
             [(0, None), (5, Some(0)), (12, Some(2)), (13, None), (21, Some(0)), (22, Some(0))];
 
@@ -172,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_failover_between_two_rounds_counts_once() {
-        let (mut absence, start) = (BotAbsence::default(), Instant::now());
+        let mut absence = BotAbsence::default();
+        let start = Instant::now();
         let claim = Some(Epoch { generation: 1, index: LogIndex(7) });
 
         let spans = [(5, 0, None), (7, 2, None), (8, 0, claim), (9, 0, claim)].map(
@@ -210,7 +212,8 @@ mod tests {
 
     /// Whether a process is shown in each of some seconds, each with a claim's number and status.
     fn shown<const N: usize>(is_missed: bool, claims: [(u64, ClaimStatus); N]) -> [bool; N] {
-        let (mut doubted, mut now) = (DoubtedClaims::default(), Instant::now());
+        let mut doubted = DoubtedClaims::default();
+        let mut now = Instant::now();
         claims.map(|(index, status)| {
             now += Duration::from_secs(1);
             let claims = [(Epoch { generation: 1, index: LogIndex(index) }, status)];
@@ -221,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_claim_that_returns_with_its_node_shows_a_missed_bot_only_if_it_lasts() {
-        let (lost, back) = ((1, ClaimStatus::Lost), (1, ClaimStatus::Connected));
+        let lost = (1, ClaimStatus::Lost);
+        let back = (1, ClaimStatus::Connected);
 
         assert_eq!(shown(true, [lost, back, back, back]), [false, false, false, true]);
         assert_eq!(shown(false, [lost, back]), [false, true]);

@@ -53,12 +53,15 @@ impl CommandHistory {
 
 fn count(interactions: &[StageAges], uses_gateway: bool) -> CommandsView {
     let mut view = CommandsView::default();
-    let (mut apolo, mut bot, mut discord) = (Vec::new(), Vec::new(), Vec::new());
+    let mut apolo = Vec::new();
+    let mut bot = Vec::new();
+    let mut discord = Vec::new();
     // A callback alone may have any id.
     for ages in
         interactions.iter().filter(|ages| ages.at(Received).or_else(|| ages.at(Written)).is_some())
     {
-        let (answered, accepted) = (ages.at(Answered), ages.at(Accepted));
+        let answered = ages.at(Answered);
+        let accepted = ages.at(Accepted);
         let went_elsewhere = !uses_gateway || answered.is_some();
         let received = if went_elsewhere { ages.at(Received) } else { None };
         let delivered = ages.at(Written).or(received);
@@ -86,7 +89,8 @@ fn times(mut all_ms: Vec<u32>) -> Option<CommandTimes> {
 }
 
 fn has_fallen(view: &CommandsView) -> bool {
-    let (received, missed) = (f64::from(view.received), f64::from(view.received - view.in_time));
+    let received = f64::from(view.received);
+    let missed = f64::from(view.received - view.in_time);
     // Until the usual share is known, the bot may have left any command unanswered on purpose.
     let (expected, deviation) = view.usual_per_mille.map_or_else(
         || (f64::from(view.unanswered), 0.0),
@@ -147,9 +151,11 @@ mod tests {
 
     #[test]
     fn a_fall_is_measured_against_the_bots_habit_and_does_not_become_it_for_an_hour() {
-        let (mut history, start) = (CommandHistory::default(), Instant::now());
+        let mut history = CommandHistory::default();
+        let start = Instant::now();
         let mut judge = |recent, expired, minute| {
-            let (recent, expired) = (hundred(recent, IGNORED), hundred(expired, IGNORED));
+            let recent = hundred(recent, IGNORED);
+            let expired = hundred(expired, IGNORED);
             let now = start + Duration::from_mins(minute);
             history.judge(&recent, &expired, true, now).map(|view| view.fallen)
         };

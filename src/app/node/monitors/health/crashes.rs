@@ -55,8 +55,8 @@ impl CrashHistory {
         self.streaks.retain(|_, streak| now - streak.last < STREAK_GAP_MAX);
         let before = std::mem::replace(&mut self.seen, Arc::clone(state.copies()));
         for (id, copy) in &state.copies().placed {
-            let (was, shard) =
-                (before.placed.get(id), copy.bot_shard.map_or(0, |bot_shard| bot_shard.index));
+            let was = before.placed.get(id);
+            let shard = copy.bot_shard.map_or(0, |bot_shard| bot_shard.index);
             let ends = copy
                 .report
                 .restarts
@@ -132,7 +132,8 @@ mod tests {
 
     /// Two crashes on each of two nodes, a second apart.
     fn crashed(start: Instant) -> (Hosts, CrashHistory) {
-        let (mut hosts, mut history) = (Hosts::new(0, false), CrashHistory::default());
+        let mut hosts = Hosts::new(0, false);
+        let mut history = CrashHistory::default();
         for node in 1..=2 {
             let id = hosts.start_on(node)[0];
             let report = CopyReport { restarts: 2, ends_since_ready: 2, ..CopyReport::default() };
@@ -147,7 +148,8 @@ mod tests {
     #[test]
     fn crashes_add_up_over_copies_and_are_a_trouble_until_the_bot_is_ready() {
         let start = Instant::now();
-        let ((mut hosts, mut history), now) = (crashed(start), start + Duration::from_secs(5));
+        let (mut hosts, mut history) = crashed(start);
+        let now = start + Duration::from_secs(5);
         let text = "the bot crashes at each start, on node-1 and node-2; 4 crashes in 4 s";
         assert_eq!(Diagnosis::BotCrashes(&history.crash_loop(now).unwrap()).trouble().text, text);
         assert_eq!(history.crash_loop(now + STREAK_GAP_MAX), None);
@@ -161,9 +163,11 @@ mod tests {
 
     #[test]
     fn a_command_that_is_not_found_needs_a_restart_and_no_fix_of_the_code() {
-        let (mut hosts, mut history, now) =
-            (Hosts::new(0, false), CrashHistory::default(), Instant::now());
-        let (id, last_end) = (hosts.start_on(1)[0], Some("exit status: 127".to_owned()));
+        let mut hosts = Hosts::new(0, false);
+        let mut history = CrashHistory::default();
+        let now = Instant::now();
+        let id = hosts.start_on(1)[0];
+        let last_end = Some("exit status: 127".to_owned());
         let report = CopyReport { restarts: 3, ends_since_ready: 3, last_end, is_ready: false };
         hosts.change(CopyCommand::Report(id, report));
 
@@ -176,7 +180,8 @@ mod tests {
 
     #[test]
     fn neither_a_crash_before_the_nodes_start_nor_exit_status_0_is_witnessed() {
-        let (mut hosts, mut history) = (Hosts::new(0, false), CrashHistory::default());
+        let mut hosts = Hosts::new(0, false);
+        let mut history = CrashHistory::default();
         let id = hosts.start_on(1)[0];
 
         let witnessed = [(1, 1), (2, 0), (3, 1)].map(|(restarts, status)| {

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn one_long_delay_is_a_pause_many_short_ones_are_starvation_and_both_pass() {
-        let (mut delays, mut now) = (Delays::default(), Instant::now());
+        let mut delays = Delays::default();
+        let mut now = Instant::now();
         let mut ticks = |count, late_ms| {
             for _ in 0..count {
                 now = delays.due.unwrap_or(now) + Duration::from_millis(late_ms);

@@ -106,7 +106,9 @@ impl HealthMonitor {
         registry: ShardRegistry,
         renews_sessions: bool,
     ) -> Self {
-        let (me, pulse, boot) = (member.me, member.raft.pulse(), member.boot.0);
+        let me = member.me;
+        let pulse = member.raft.pulse();
+        let boot = member.boot.0;
         Self {
             me,
             pulse,
@@ -125,7 +127,8 @@ impl HealthMonitor {
     /// Adds the findings of the last round to a view.
     pub(in crate::app::node) fn add_to(&self, view: StatusView, state: &State) -> StatusView {
         let known = self.known();
-        let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
+        let bot_name = known.bot_name.clone();
+        let mut troubles = known.troubles.clone();
         // The last round may be a second older than the rest of the view.
         let is_connected = known.doubted.has_process(&absence::claim_statuses(state));
         troubles.retain(|trouble| !is_connected || trouble.kind() != TroubleKind::NoBot);
@@ -140,7 +143,8 @@ impl HealthMonitor {
 
     /// Adds what the nodes have measured.
     pub(in crate::app::node) fn add_to_copies(&self, copies: &mut CopiesView, state: &State) {
-        let (own, known) = (self.copies.usages(), self.known());
+        let own = self.copies.usages();
+        let known = self.known();
         let deploys = self.own_deploys();
         for row in &mut copies.rows {
             let age = deploys.since_crash(row.bot_shard.unwrap_or_default(), Instant::now());

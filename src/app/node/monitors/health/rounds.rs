@@ -125,7 +125,8 @@ impl HealthRounds {
         let mut last = Instant::now();
         loop {
             // 1. Ask the others.
-            let (began, state) = (Instant::now(), self.state());
+            let began = Instant::now();
+            let state = self.state();
             let ends = self.raft.beat().next(ROUND);
             self.ask(&state, began).await;
             // 2. Judge. After a pause of its own, this node knows nothing about the others for one round.
@@ -159,7 +160,8 @@ impl HealthRounds {
     }
 
     async fn ask(&mut self, state: &State, now: Instant) {
-        let (me, voters) = (self.raft.id(), self.raft.members().borrow().voters.clone());
+        let me = self.raft.id();
+        let voters = self.raft.members().borrow().voters.clone();
         let mut asked: Vec<_> = state.nodes().keys().copied().collect();
         asked.retain(|node| *node != me && (voters.contains(&me) || voters.contains(node)));
         let requests = asked.iter().map(|node| {
@@ -208,7 +210,8 @@ impl HealthRounds {
     fn observe(&mut self, commands: Option<CommandsView>, now: Instant) -> ObservedCluster {
         let state = self.state();
         let nodes = self.observe_nodes(&state, now);
-        let (reach, has_lease) = (self.raft.reach(), self.lease.holds());
+        let reach = self.raft.reach();
+        let has_lease = self.lease.holds();
         self.observe_absence(&state, &nodes, now);
         let leadership = *self.raft.leadership().borrow();
         let has_leader = match leadership {

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn only_repeated_failures_have_a_reason_and_only_until_the_shard_is_connected() {
-        let (mut shards, began) = (FailingShards::default(), Instant::now());
+        let mut shards = FailingShards::default();
+        let began = Instant::now();
         let mut reason = |seconds, phase, connects| {
             let status = ConnectionStatus {
                 shard: ShardStatus::Disconnected,

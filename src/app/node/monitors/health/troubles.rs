@@ -112,7 +112,8 @@ impl ObservedCluster {
         if let Some(twin) = self.twin {
             return Some(Diagnosis::CopiedData { twin });
         }
-        let (members, expected) = (self.nodes.len(), self.expected_nodes);
+        let members = self.nodes.len();
+        let expected = self.expected_nodes;
         if members < expected.min(VOTERS_SAFE) {
             return Some(Diagnosis::FewNodes { members, expected });
         }
@@ -133,7 +134,9 @@ impl ObservedCluster {
     }
 
     fn of_the_voters(&self) -> Option<Diagnosis<'_>> {
-        let (voters, needed, has_lease) = (self.voters, self.voters / 2 + 1, self.has_lease);
+        let voters = self.voters;
+        let needed = self.voters / 2 + 1;
+        let has_lease = self.has_lease;
         let reached = voters.saturating_sub(self.unreached.len());
         if reached < needed {
             return Some(Diagnosis::NoQuorum { voters, unreached: &self.unreached });

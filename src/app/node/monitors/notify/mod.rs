@@ -84,7 +84,8 @@ impl OwnerWatch {
     }
 
     async fn look(&mut self, status: &StartupStatus, view: &StatusView) {
-        let (mut others, mut crashes) = (Vec::new(), 0);
+        let mut others = Vec::new();
+        let mut crashes = 0;
         if let Some(node) = status.running() {
             let sign = WebhookSign { failure: self.outbox.failure() };
             others = node.health.exchange_webhooks(sign, &node.raft.cluster_states().borrow());

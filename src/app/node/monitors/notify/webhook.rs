@@ -297,8 +297,10 @@ mod tests {
 
     /// Each request of an hour, as its second and its text, if the first ones fail like this. And the failure that is left.
     async fn requests(texts: &[&str], errors: Vec<WebhookError>) -> (Vec<String>, Option<String>) {
-        let (outbox, began) = (Outbox::default(), Instant::now());
-        let (errors, seen) = (Mutex::new(errors.into_iter()), Mutex::new(Vec::new()));
+        let outbox = Outbox::default();
+        let began = Instant::now();
+        let errors = Mutex::new(errors.into_iter());
+        let seen = Mutex::new(Vec::new());
         texts.iter().for_each(|text| outbox.push(message(text)));
         let post = |message: WebhookMessage| {
             seen.lock().unwrap().push(format!("{} {}", began.elapsed().as_secs(), message.content));
@@ -373,7 +375,8 @@ mod tests {
     async fn a_webhook_that_hangs_fails_in_time_and_without_its_url() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/s3cret?wait=false&thread_id=1", silent.local_addr().unwrap());
-        let (webhook, began) = (Webhook::new(url.parse().unwrap(), None), Instant::now());
+        let webhook = Webhook::new(url.parse().unwrap(), None);
+        let began = Instant::now();
 
         let error = webhook.post(message("a")).await.unwrap_err().to_string();
 

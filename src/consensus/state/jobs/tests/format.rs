@@ -131,7 +131,9 @@ fn lost_cluster() -> Rig {
     let keyed = JobSpec { once: Some("daily".into()), ..spec("waiting") };
     let jobs =
         vec![job("running"), NewJob { spec: keyed.into(), ..job("a") }, delayed("later", 900)];
-    let (pattern, zone, from) = ("0 9 * * *".into(), "UTC".into(), UnixMillis(50));
+    let pattern = "0 9 * * *".into();
+    let zone = "UTC".into();
+    let from = UnixMillis(50);
     let schedule = JobStep::Schedule { spec: spec("digest").into(), pattern, zone, from };
     rig.at(100, vec![add(jobs), schedule, JobStep::Pause { queue: "other".into(), paused: true }]);
     rig
@@ -152,7 +154,8 @@ fn restore(from: &Rig, into: &mut Rig) -> u32 {
 
 #[test]
 fn a_new_cluster_gets_all_jobs_with_their_ids() {
-    let (lost, mut new) = (lost_cluster(), Rig::new());
+    let lost = lost_cluster();
+    let mut new = Rig::new();
 
     assert_eq!(restore(&lost, &mut new), 5);
 
@@ -165,7 +168,8 @@ fn a_new_cluster_gets_all_jobs_with_their_ids() {
 
 #[test]
 fn a_restore_keeps_the_clusters_own_jobs_and_adds_none_twice() {
-    let (lost, mut new) = (lost_cluster(), Rig::new());
+    let lost = lost_cluster();
+    let mut new = Rig::new();
     let own = ["a", "b", "c"].map(|name| new.add(0, job(name)).id);
     new.at(0, vec![JobStep::Remove(vec![own[0]])]);
 
@@ -178,7 +182,8 @@ fn a_restore_keeps_the_clusters_own_jobs_and_adds_none_twice() {
 
 #[test]
 fn the_steps_of_format_8_keep_their_bytes() {
-    let (due, id) = (UnixMillis(300), JobId(5));
+    let due = UnixMillis(300);
+    let id = JobId(5);
     let steps = [JobStep::Reserve(id), JobStep::Restore { after: id, items: vec![] }];
     let again = RunEnd::AgainBy { after_ms: 7, error: None, due };
     let extensions = [JobExtension::Due(due), JobExtension::FirstId(id)];

@@ -255,7 +255,8 @@ fn failed_jobs_are_kept_apart_and_can_be_retried_or_removed() {
     assert_eq!(rig.jobs.bytes(), 0);
     assert!(rig.jobs.failed_bytes() > 0);
 
-    let (retry, remove) = (JobStep::Retry(ids.into()), JobStep::Remove(vec![ids[1]]));
+    let retry = JobStep::Retry(ids.into());
+    let remove = JobStep::Remove(vec![ids[1]]);
     let outcomes = rig.at(5, vec![retry, JobStep::RemoveFailed(ids.into()), remove]);
     assert_eq!(outcomes, [2, 0, 1].map(JobOutcome::Changed));
     let job = rig.jobs.get(ids[0]).unwrap();
@@ -357,7 +358,8 @@ fn a_repeated_event_adds_no_second_job_also_when_the_first_has_ended() {
     let shard = rig.shards.get_mut(&SHARD).unwrap();
     shard.start_session(epoch(1), crate::state::fixtures::session(1)).unwrap();
     let event = |index, sequence| {
-        let (session, sequence) = (SessionNumber(1), Sequence(sequence));
+        let session = SessionNumber(1);
+        let sequence = Sequence(sequence);
         Some(EventOrigin { shard: SHARD, epoch: epoch(index), session, sequence })
     };
     let of = |event| NewJob { event, ..job("a") };
@@ -385,7 +387,8 @@ fn keys_and_jobs_come_with_an_end_or_not_at_all() {
         |writes| JobStep::End { job: id, run, how: RunEnd::Done, jobs: vec![job("b")], writes };
     let before = rig.jobs.after(JobId(0)).count();
 
-    let (good, bad) = (put("a", Condition::Always), put("b", Condition::Revision(9)));
+    let good = put("a", Condition::Always);
+    let bad = put("b", Condition::Revision(9));
     let refused = rig.at(0, vec![done(vec![good.clone(), bad])]);
     assert!(matches!(refused[..], [JobOutcome::Refused(JobRefusal::Write { nth: 1, .. })]));
     assert_eq!((rig.kv.revision(), rig.jobs.after(JobId(0)).count()), (0, before));
@@ -418,7 +421,9 @@ fn where_there_is_no_room_a_job_can_still_end_and_add_the_next() {
     assert_eq!(refusal, JobRefusal::Full { used: rig.jobs.bytes(), limit: JOBS_BYTES_MAX, more });
 
     let (run, _) = rig.run(first).unwrap();
-    let (how, jobs, writes) = (RunEnd::Done, vec![large()], vec![]);
+    let how = RunEnd::Done;
+    let jobs = vec![large()];
+    let writes = vec![];
     let next = rig.at(0, vec![JobStep::End { job: first, run, how, jobs, writes }]);
 
     assert_eq!(next, [JobOutcome::Ended]);

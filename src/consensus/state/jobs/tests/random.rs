@@ -62,7 +62,8 @@ impl Model {
             self.open.remove(&job);
         }
         let before = (self.rig.jobs.clone(), self.rig.kv.revision());
-        let (jobs, writes) = (vec![], vec![put("a", Condition::Always)]);
+        let jobs = vec![];
+        let writes = vec![put("a", Condition::Always)];
 
         let outcomes = self.rig.at(self.now_ms, vec![JobStep::End { job, run, how, jobs, writes }]);
 
@@ -105,7 +106,9 @@ proptest! {
     fn no_job_is_lost_and_only_the_current_run_changes_anything(
         actions in vec((0_u8..12, 0_u8..60), 1..60)
     ) {
-        let (open, runs, ended) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+        let open = BTreeSet::new();
+        let runs = BTreeMap::new();
+        let ended = BTreeSet::new();
         let mut model = Model { rig: Rig::served(2), now_ms: 0, open, runs, ended };
 
         for (kind, choice) in actions {

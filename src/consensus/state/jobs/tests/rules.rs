@@ -66,7 +66,8 @@ fn keyed() -> JobSpec {
 #[test]
 fn an_event_that_found_its_key_taken_adds_no_job_when_it_is_repeated() {
     let mut rig = Rig::served(1);
-    let (session, sequence) = (SessionNumber(1), Sequence(7));
+    let session = SessionNumber(1);
+    let sequence = Sequence(7);
     let event = Some(EventOrigin { shard: SHARD, epoch: epoch(1), session, sequence });
     let id = rig.add(0, job_of(keyed())).id;
     rig.add(0, NewJob { event, ..job_of(keyed()) });
@@ -81,7 +82,8 @@ fn an_event_that_found_its_key_taken_adds_no_job_when_it_is_repeated() {
 fn a_schedule_skips_a_time_while_another_job_has_its_key() {
     let mut rig = Rig::new();
     rig.add(0, job_of(keyed()));
-    let (from, at) = (UnixMillis(100), UnixMillis(200));
+    let from = UnixMillis(100);
+    let at = UnixMillis(200);
     let set = JobStep::Schedule {
         spec: keyed().into(),
         pattern: "0 9 * * *".into(),

@@ -295,7 +295,8 @@ fn a_full_store_accepts_only_operations_that_need_no_more_space() {
 
     let each = (VALUE_BYTES_MAX + 7 + 6) as u64 + ENTRY_BYTES;
     assert_eq!(nth, TOTAL_BYTES_MAX / each);
-    let (used, limit) = (nth * each, TOTAL_BYTES_MAX);
+    let used = nth * each;
+    let limit = TOTAL_BYTES_MAX;
     assert_eq!(refusal, KvRefusal::Full { used, limit, more: each });
     assert!(refusal.to_string().contains("delete keys"), "{refusal}");
     assert!(matches!(state.one(0, put("k00000", b"less")), KvOutcome::Changed { .. }));

@@ -227,7 +227,9 @@ proptest! {
     fn the_state_does_what_the_model_does_and_counts_exactly(
         batches in prop::collection::vec((0..30_u64, prop::collection::vec(step(), 0..6)), 0..60),
     ) {
-        let (mut state, mut model, mut now) = (KvState::default(), Model::default(), 0);
+        let mut state = KvState::default();
+        let mut model = Model::default();
+        let mut now = 0;
         for (later, steps) in batches {
             now += later;
             model.tick(now);
@@ -252,7 +254,8 @@ proptest! {
     fn a_watcher_that_follows_the_changes_knows_the_values(
         batches in prop::collection::vec((0..30_u64, prop::collection::vec(step(), 0..6)), 0..60),
     ) {
-        let (mut state, mut now) = (KvState::default(), 0);
+        let mut state = KvState::default();
+        let mut now = 0;
         let mut known: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         let mut next = 1;
         for (later, steps) in batches {

@@ -60,7 +60,8 @@ impl KvState {
     fn stage(&mut self, now_ms: u64, plan: &RestorePlan, chunks: &[Bytes]) {
         assert_eq!(self.step(now_ms, RestoreStep::Begin(plan.clone())), Ok(None));
         for (number, chunk) in (0..).zip(chunks) {
-            let (id, chunk) = (plan.id, chunk.clone());
+            let id = plan.id;
+            let chunk = chunk.clone();
             let put = RestoreStep::Chunk { id, number, chunk };
             assert_eq!(self.step(now_ms, put), Ok(None));
         }
@@ -81,7 +82,8 @@ fn chunk(number: u32, items: &[BackupItem]) -> RestoreStep {
 
 #[test]
 fn a_restore_into_an_empty_cluster_reproduces_the_key_value_data_without_locks() {
-    let (source, mut state) = (source(), KvState::default());
+    let source = source();
+    let mut state = KvState::default();
 
     let done = state.restored(0, &source, false);
 
@@ -136,7 +138,8 @@ fn a_cluster_that_keeps_something_keeps_it_unless_it_may_go() {
 #[test]
 fn tokens_grow_over_a_restore_whichever_cluster_gave_them() {
     for ahead in [false, true] {
-        let (mut source, mut state) = (source(), KvState::default());
+        let mut source = source();
+        let mut state = KvState::default();
         if ahead {
             state.restored(0, &source, false);
             state.restored(0, &source, true);
@@ -172,7 +175,8 @@ fn a_lock_stays_held_over_a_restore() {
 
 #[test]
 fn a_time_to_live_is_never_cut_short_and_the_time_of_the_restore_at_most_longer() {
-    let (source, mut state) = (source(), KvState::default());
+    let source = source();
+    let mut state = KvState::default();
     let (plan, chunks) = backup(&source);
     state.stage(5_000, &plan, &chunks);
     state.step(5_000 + WITHIN_MS - 1, RestoreStep::Finish(ID)).unwrap();

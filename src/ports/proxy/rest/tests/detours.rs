@@ -12,7 +12,8 @@ use apolo_consensus::transport::SimulatedNetwork;
 
 /// An endpoint in front of `broken` whose probes fail, with a peer in front of `working`.
 async fn with_a_peer(broken: &str, working: &str) -> (Endpoint, Paths, JoinSet<()>) {
-    let (endpoint, network) = (endpoint(broken).await, SimulatedNetwork::new(1));
+    let endpoint = endpoint(broken).await;
+    let network = SimulatedNetwork::new(1);
     let [own, _, peer] = three_nodes(&network).await;
     let token = Token::parse("of-the-peer").unwrap();
     serve_rest_detours(&peer, &Url::parse(working).unwrap(), token).unwrap();
@@ -20,7 +21,9 @@ async fn with_a_peer(broken: &str, working: &str) -> (Endpoint, Paths, JoinSet<(
     while own.exchange(NodeId(3)).await.is_none() {
         sleep(Duration::from_millis(10)).await;
     }
-    let (mut tasks, path, reporting) = (JoinSet::new(), own.api.clone(), own.clone());
+    let mut tasks = JoinSet::new();
+    let path = own.api.clone();
+    let reporting = own.clone();
     tasks.spawn(async move { path.run(|| ready(false)).await });
     tasks.spawn(async move {
         let _network = network;
@@ -65,7 +68,8 @@ async fn a_request_without_a_connection_goes_through_a_peer_unchanged_but_for_th
 
 #[tokio::test]
 async fn a_request_whose_handshake_hangs_goes_through_a_peer() {
-    let ((working, asked, _server), (silent, _listener)) = (discord(echo).await, scripted().await);
+    let (working, asked, _server) = discord(echo).await;
+    let (silent, _listener) = scripted().await;
     let (endpoint, _, _tasks) = with_a_peer(&silent.replace("http:", "https:"), &working).await;
 
     let answer = callback(&endpoint, "{}").send().await.unwrap();
@@ -75,7 +79,8 @@ async fn a_request_whose_handshake_hangs_goes_through_a_peer() {
 
 #[tokio::test]
 async fn requests_that_have_left_are_given_up_and_never_sent_again() {
-    let ((working, asked, _server), (silent, _listener)) = (discord(echo).await, scripted().await);
+    let (working, asked, _server) = discord(echo).await;
+    let (silent, _listener) = scripted().await;
     let (endpoint, paths, _tasks) = with_a_peer(&silent, &working).await;
     let status = async |body: &'static str| {
         callback(&endpoint, body).send().await.unwrap().status().as_u16()

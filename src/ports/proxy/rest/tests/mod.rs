@@ -408,7 +408,8 @@ impl Queue {
         apolo_base::crypto::install_provider();
         let (_, listener) = scripted().await;
         let (url, scripted) = scripted().await;
-        let (address, limiter) = (listener.local_addr().unwrap(), RestLimiter::new(None));
+        let address = listener.local_addr().unwrap();
+        let limiter = RestLimiter::new(None);
         let port = RestPort {
             kind: PortKind::Gateway,
             interactions: Default::default(),

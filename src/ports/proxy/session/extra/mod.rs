@@ -84,8 +84,9 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
         client: &'a mut OwnClient,
         memory: ProcessMemory,
     ) -> Self {
-        let (relay, process, now) =
-            (&connection.gateway.relay, client.role.process(), Instant::now());
+        let relay = &connection.gateway.relay;
+        let process = client.role.process();
+        let now = Instant::now();
         let intents = IntentFilter::new(process.intents, relay.state().session_intents());
         let mut knowledge =
             ProcessKnowledge::new(Library::of(&process.library), intents, Calls::of_others());
@@ -124,7 +125,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     /// Serves the client until it has become the main one.
     pub(in crate::proxy) async fn run(mut self) -> Result<ProcessMemory, BotDisconnect> {
         let process = self.client.role.process();
-        let (bot_shard, library) = (process.bot_shard, process.library.as_str());
+        let bot_shard = process.bot_shard;
+        let library = process.library.as_str();
         info!(%bot_shard, library, "the bot has logged in more than once, so this client gets the events of another");
         let mut check_interval = interval(CHECK_EVERY);
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -165,8 +167,10 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
 
     /// Returns whether the client has become the main one.
     fn check_periodically(&mut self, now: Instant) -> Result<bool, BotDisconnect> {
-        let (gateway, role) = (self.connection.gateway, self.client.role.clone());
-        let (state, process) = (gateway.relay.state(), role.process());
+        let gateway = self.connection.gateway;
+        let role = self.client.role.clone();
+        let state = gateway.relay.state();
+        let process = role.process();
         if self.known.progress.journal().is_silent(now) {
             return Err(SILENT);
         }
@@ -206,7 +210,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
 
     /// Lets the events wait for the client's ready listeners, by the rules of a session.
     fn follow_wait(&mut self, now: Instant) {
-        let (gateway, is_starting) = (self.connection.gateway, self.connection.socket.is_starting);
+        let gateway = self.connection.gateway;
+        let is_starting = self.connection.socket.is_starting;
         let has_guilds = self.unread.is_empty() && self.has_read_ready();
         if self.known.is_unstarted && !self.wait.awaits_ready() {
             if !has_guilds {
@@ -247,7 +252,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     }
 
     fn command(&mut self, command: Command) {
-        let (gateway, role) = (self.connection.gateway, &self.client.role);
+        let gateway = self.connection.gateway;
+        let role = &self.client.role;
         // A presence or a call waits while no session could send it.
         let is_voice = matches!(&command, Command::Guild { frame, .. } if is_voice_command(frame));
         let needs_session = is_voice || matches!(command, Command::Presence(_));
@@ -299,7 +305,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
     }
 
     fn write_ready(&mut self, discords: String) -> Result<(), BotDisconnect> {
-        let (state, process) = (self.connection.gateway.relay.state(), self.client.role.process());
+        let state = self.connection.gateway.relay.state();
+        let process = self.client.role.process();
         let counted =
             state.guild_counts().values().flat_map(|guild| guild.guilds()).map(|guild| guild.guild);
         let guilds: Vec<_> = counted.filter(|guild| process.bot_shard.has(*guild)).collect();
@@ -353,7 +360,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
             return;
         }
         let relay = self.connection.gateway.relay.clone();
-        let (state, intents) = (relay.state(), self.client.role.process().intents);
+        let state = relay.state();
+        let intents = self.client.role.process().intents;
         let key_of = |guild: &GuildId| state.key_for_command(*guild, false);
         let Some(key) = self.unread.front().and_then(key_of) else { return };
         let batch = self.unread.iter().take(BATCH).take_while(|guild| key_of(guild) == Some(key));
@@ -371,7 +379,8 @@ impl<'a, 'c> ExtraClient<'a, 'c> {
 
     fn write_update(&mut self, NextUpdate { update, is_missed }: NextUpdate) {
         let SharedUpdate { source, shard, shards, content } = update;
-        let (own, knowledge) = (self.client.role.process().bot_shard, &mut self.known.knowledge);
+        let own = self.client.role.process().bot_shard;
+        let knowledge = &mut self.known.knowledge;
         match content {
             UpdateContent::Event(event) => {
                 let feed = self.known.feeds.entry((source, shards, shard));

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_command_that_has_expired_in_the_queue_is_not_written() {
-        let (mut queue, now) = (UpdateQueue::default(), Instant::now());
+        let mut queue = UpdateQueue::default();
+        let now = Instant::now();
         let later = now + ANSWERABLE_FOR + Duration::from_millis(1);
 
         queue.push(shared(event("INTERACTION_CREATE", 1)), false, now);

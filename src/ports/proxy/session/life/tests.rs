@@ -178,7 +178,8 @@ fn the_wait_ends_ten_seconds_after_the_last_guilds_and_within_a_minute() {
 
 #[test]
 fn the_events_of_an_unknown_library_wait_for_a_second_unless_it_needs_them_or_resumes() {
-    let (start, unknown) = (Instant::now(), WaitFacts { is_unknown: true, ..WaitFacts::default() });
+    let start = Instant::now();
+    let unknown = WaitFacts { is_unknown: true, ..WaitFacts::default() };
     let end =
         |facts, ms| after_steps(4, start).follow_wait(facts, start + Duration::from_millis(ms));
 
@@ -201,7 +202,8 @@ fn the_events_of_a_ready_process_wait_for_its_members_but_not_beyond_the_limit()
 #[test]
 fn a_blocked_process_gets_its_events_early_only_if_it_needs_them() {
     let start = Instant::now();
-    let (mut life, late) = (after_steps(4, start), start + READY_WITH_OTHERS_WITHIN);
+    let mut life = after_steps(4, start);
+    let late = start + READY_WITH_OTHERS_WITHIN;
     let blocked = WaitFacts { is_starting: true, is_stalled: true, ..WaitFacts::default() };
 
     assert_eq!(life.follow_wait(blocked, late), None);

@@ -214,7 +214,9 @@ impl Subscriptions {
             let Some((feed, owner)) = feed.zip(owner_of(shard)) else { continue };
             self.window = window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
             let ShardFeed { needs, written, handled, .. } = *feed;
-            let (bot_shard, claim, window) = (self.bot_shard, self.claim, self.window);
+            let bot_shard = self.bot_shard;
+            let claim = self.claim;
+            let window = self.window;
             let subscribe = Subscribe { bot_shard, claim, needs, written, handled, window };
             let outlet = open(owner.node, shard, subscribe, Outlet::new(&self.inbox, tag));
             let told = LastAcknowledgement { written, handled, at: now };

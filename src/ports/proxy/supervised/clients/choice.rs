@@ -110,14 +110,15 @@ impl ClientFacts {
 
     /// Whether the two are in an old and a new child of a manager. The new one takes over as in a deploy.
     pub(super) fn replaces(&self, other: &Self) -> bool {
-        let (own, other) = (self.origin, other.origin);
+        let own = self.origin;
+        let other = other.origin;
         own.is_managed && other.is_managed && own.entry == other.entry && own != other
     }
 
     /// Whether this client may have the handlers of an earlier one, and would answer that one's events again.
     pub(super) fn may_continue(&self, earlier: &Self) -> bool {
-        let (is_elsewhere, is_alike) =
-            (self.origin != earlier.origin, self.intents == earlier.intents);
+        let is_elsewhere = self.origin != earlier.origin;
+        let is_alike = self.intents == earlier.intents;
         let is_same_code = if earlier.is_open() {
             is_elsewhere && is_alike || self.replaces(earlier)
         } else {

@@ -77,8 +77,8 @@ impl SupervisedConnections {
         has_backlog: bool,
     ) -> Option<OwnClient> {
         let all = Arc::clone(&self.starts().iter().find(|known| known.id == start)?.clients);
-        let ((command_sender, commands), (update_sender, updates)) =
-            (mpsc::channel(COMMANDS_MAX), mpsc::unbounded_channel());
+        let (command_sender, commands) = mpsc::channel(COMMANDS_MAX);
+        let (update_sender, updates) = mpsc::unbounded_channel();
         let link = ClientLink {
             answers: answers.clone(),
             commands: command_sender,

@@ -36,7 +36,8 @@ struct RigClient {
 
 impl Rig {
     fn new() -> Self {
-        let (connections, start) = (SupervisedConnections::default(), BotStart::new(None));
+        let connections = SupervisedConnections::default();
+        let start = BotStart::new(None);
         connections.add_start(&start, &Default::default());
         Self { connections, start, clients: Vec::new(), sent: 0, taken: 0 }
     }
@@ -255,7 +256,8 @@ async fn no_client_steps_up_while_an_update_waits_for_it() {
     rig.pass(1).await;
     let bot = rig.log_in(OWN, BOTS);
     let [logger, bot] = rig.clients.get_disjoint_mut([logger, bot]).unwrap();
-    let (logger, bot) = (logger.own.as_ref().unwrap(), bot.own.as_mut().unwrap());
+    let logger = logger.own.as_ref().unwrap();
+    let bot = bot.own.as_mut().unwrap();
     bot.role.note_ready();
     assert!(!bot.step_up(true));
     bot.missed.clear();

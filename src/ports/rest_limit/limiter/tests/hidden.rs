@@ -118,8 +118,10 @@ impl Scene {
     }
 
     fn run(&self, is_limited: bool) -> Vec<Progress> {
-        let (start, mut discord) = (Instant::now(), RestRules::new(self.discord.clone()));
-        let (mut limiter, mut ban) = (Limiter::new(None, 1, start), AddressBan::new());
+        let start = Instant::now();
+        let mut discord = RestRules::new(self.discord.clone());
+        let mut limiter = Limiter::new(None, 1, start);
+        let mut ban = AddressBan::new();
         let mut all = vec![Progress::default(); self.clients.len()];
         let begins = |nth: usize| start + millis(self.clients[nth].begins_ms);
         let mut steps: BTreeMap<_, _> =
@@ -127,11 +129,13 @@ impl Scene {
         while let Some(now) =
             steps.keys().next().map(|(at, _)| *at).into_iter().chain(limiter.next_wake()).min()
         {
-            let (mut granted, mut ended) = (Vec::new(), Vec::new());
+            let mut granted = Vec::new();
+            let mut ended = Vec::new();
             if let Some(due) = steps.first_entry().filter(|step| step.key().0 == now) {
                 let ((_, nth), step) = due.remove_entry();
                 let request = self.request(nth, all[nth].done);
-                let (ticket, key) = (ticket(nth as u64), key(&request));
+                let ticket = ticket(nth as u64);
+                let key = key(&request);
                 match step {
                     Step::Ask if !is_limited => granted.push(nth),
                     Step::Ask if ban.admit(key, 0, now).is_err() => {
@@ -187,7 +191,8 @@ impl Scene {
 
     /// A polite client knows its bucket, and sends again as soon as that is safe.
     fn pause(&self, nth: usize, outcome: Outcome) -> Duration {
-        let (client, bucket) = (&self.clients[nth], &self.discord.hidden[1]);
+        let client = &self.clients[nth];
+        let bucket = &self.discord.hidden[1];
         let has_new_buckets = [BUCKETS[0][1], BUCKETS[2][1]].contains(&client.request);
         let empty = outcome
             .bucket
@@ -207,7 +212,8 @@ fn polite_clients_fare_as_alone(seeds: Range<u64>) {
 
         for (nth, client) in scene.clients.iter().enumerate().filter(|(_, client)| client.is_polite)
         {
-            let (alone, limited) = (alone[nth], limited[nth]);
+            let alone = alone[nth];
+            let limited = limited[nth];
             assert_eq!(alone.errors, 0, "{client:?} is not polite in {scene:?}");
             if limited.errors > 0 || limited.took > alone.took + millis(2_000).max(alone.took / 10)
             {

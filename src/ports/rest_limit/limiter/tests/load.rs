@@ -55,10 +55,12 @@ impl Load {
     }
 
     fn run(&self, seed: u64) -> Vec<Fate> {
-        let (start, mut random) = (Instant::now(), StdRng::seed_from_u64(seed));
+        let start = Instant::now();
+        let mut random = StdRng::seed_from_u64(seed);
         let mut limiter = Limiter::new(self.fixed, 1, start);
         let mut discord = RestRules::new(self.discord.clone());
-        let (mut fates, mut steps) = (Vec::<Fate>::new(), BTreeMap::new());
+        let mut fates = Vec::<Fate>::new();
+        let mut steps = BTreeMap::new();
         steps.insert((start, 0), Step::Ask);
         while let Some(now) =
             steps.keys().next().map(|(at, _)| *at).into_iter().chain(limiter.next_wake()).min()
@@ -66,7 +68,8 @@ impl Load {
             let delay = |random: &mut StdRng| now + millis(random.random_range(0..=DELAY_MS_MAX));
             match steps.first_entry().filter(|step| step.key().0 == now).map(|step| step.remove()) {
                 Some(Step::Ask) => {
-                    let (request, asked) = ((self.request)(&mut random), now - start);
+                    let request = (self.request)(&mut random);
+                    let asked = now - start;
                     limiter.ask(ticket(fates.len() as u64), key(&request), WAIT_MAX, now);
                     fates.push(Fate {
                         request,
@@ -226,7 +229,8 @@ fn a_flood_of_different_ids_in_one_bucket_draws_no_429_and_uses_each_refill() {
         let fates = load.run(seed);
 
         assert_eq!(count(&fates, 0..99, is_429), 0, "seed {seed}");
-        let (sent, room) = (count(&fates, 0..20, is_success), 5 * 20_000 / load.discord.bucket_ms);
+        let sent = count(&fates, 0..20, is_success);
+        let room = 5 * 20_000 / load.discord.bucket_ms;
         assert!(sent >= room || !load.discord.is_refilling, "seed {seed}: {sent} of {room}");
     }
 }

@@ -118,7 +118,8 @@ fn a_route_without_a_bucket_has_only_the_global_limit() {
 #[test]
 fn two_routes_share_a_bucket_but_not_a_hidden_limit() {
     let mut bench = Bench::new(None);
-    let (add, remove) = ("PUT /channels/1/pins/2", "DELETE /channels/1/pins/2");
+    let add = "PUT /channels/1/pins/2";
+    let remove = "DELETE /channels/1/pins/2";
     bench.ask(add, 1);
     bench.ask(remove, 1);
     bench.report(1, Outcome { kind: limited(LimitScope::Route, 2_000), ..left(4, 4_000) });
@@ -305,7 +306,8 @@ fn copies_of_counts_add_up_once_and_end_after_ten_minutes() {
 
 /// Sends a request to each of `count` channels, 10,000 a second. Every other one is forbidden.
 fn memory_for_channels(count: u64) -> u64 {
-    let (mut now, message) = (Instant::now(), key(MESSAGE));
+    let mut now = Instant::now();
+    let message = key(MESSAGE);
     let mut limiter = Limiter::new(None, 1, now);
     let measured = allocation_counter::measure(|| {
         for number in 0..count {

@@ -31,7 +31,8 @@ fn a_confirmed_hold_is_probed_within_two_seconds_and_ends_when_a_probe_is_accept
 
 #[test]
 fn a_body_that_was_not_read_is_not_taken_for_the_refused_one() {
-    let (mut bench, mut upload) = (Bench::new(None), key(MESSAGE));
+    let mut bench = Bench::new(None);
+    let mut upload = key(MESSAGE);
     upload.detail.body = None;
     bench.ask_for(upload, WAIT_MAX);
 
@@ -42,7 +43,8 @@ fn a_body_that_was_not_read_is_not_taken_for_the_refused_one() {
 
 #[test]
 fn floods_keep_to_the_budget_and_leave_probes_for_a_new_guess() {
-    let (mut bench, mut sent) = (Bench::new(None), 0);
+    let mut bench = Bench::new(None);
+    let mut sent = 0;
 
     for nth in 0..6_000 {
         sent += u32::from(bench.try_send(&rename(nth % 100, nth), REFUSED));
@@ -55,7 +57,9 @@ fn floods_keep_to_the_budget_and_leave_probes_for_a_new_guess() {
 
 #[test]
 fn a_real_ban_gets_few_probes_and_ends_with_an_accepted_one() {
-    let (mut ban, mut now, mut sent) = (AddressBan::new(), Instant::now(), 0);
+    let mut ban = AddressBan::new();
+    let mut now = Instant::now();
+    let mut sent = 0;
     for nth in 0..6_000 {
         let key = key(&rename(nth, 0));
         if ban.admit(key, 0, now).is_ok() {
@@ -65,8 +69,10 @@ fn a_real_ban_gets_few_probes_and_ends_with_an_accepted_one() {
         now += millis(100);
     }
     assert!((300..=360).contains(&sent), "{sent}");
-    let (probe, long_ago) = (key(&rename(0, 1)), now - millis(600_001));
-    let (other, now) = (key(&rename(7_000, 0)), now + millis(2_000));
+    let probe = key(&rename(0, 1));
+    let long_ago = now - millis(600_001);
+    let other = key(&rename(7_000, 0));
+    let now = now + millis(2_000);
     assert!(ban.admit(other, 2_000, now).is_err() && ban.admit(other, 0, now).is_ok());
 
     ban.learn(probe, OutcomeKind::Success, long_ago, now);
@@ -78,8 +84,10 @@ fn a_real_ban_gets_few_probes_and_ends_with_an_accepted_one() {
 
 #[test]
 fn a_long_global_429_pauses_other_requests_once_for_two_seconds() {
-    let (mut bench, mut ban) = (Bench::new(None), AddressBan::new());
-    let (global, now) = (limited(LimitScope::Global, 60_000), bench.now);
+    let mut bench = Bench::new(None);
+    let mut ban = AddressBan::new();
+    let global = limited(LimitScope::Global, 60_000);
+    let now = bench.now;
     let told = [1, 2].map(|nth| ban.learn(key(&rename(nth, 0)), global, now, now));
     assert_eq!(told, [global, limited(LimitScope::Address, 60_000)]);
 
@@ -92,9 +100,11 @@ fn a_long_global_429_pauses_other_requests_once_for_two_seconds() {
 
 #[test]
 fn global_429s_are_reported_as_a_ban_only_if_they_last() {
-    let (key, start) = (key(&rename(1, 0)), Instant::now());
+    let key = key(&rename(1, 0));
+    let start = Instant::now();
     let is_ban_after = |answers: &[(u32, OutcomeKind)]| {
-        let (mut ban, mut now) = (AddressBan::new(), start);
+        let mut ban = AddressBan::new();
+        let mut now = start;
         for (second, kind) in answers {
             now = start + millis(second * 1_000);
             ban.learn(key, *kind, now, now);

@@ -50,8 +50,8 @@ impl OldCalls {
         guild: GuildId,
         session: Option<&SessionId>,
     ) {
-        let (session, was_in_call) =
-            (session.map(|id| id.0.as_str()), self.guilds.contains(&guild));
+        let session = session.map(|id| id.0.as_str());
+        let was_in_call = self.guilds.contains(&guild);
         if !was_in_call && !session.is_some_and(|id| json.contains(id)) {
             return;
         }

@@ -147,8 +147,8 @@ impl Deliverer {
     pub(super) async fn tell_resharded(&mut self) {
         let Some(notice) = self.role.notice.take() else { return };
         let position = EventPosition { session: self.window.session(), ..EventPosition::default() };
-        let (bot, context) =
-            (Arc::clone(&self.bot), Context::new(Arc::clone(&self.shared), position));
+        let bot = Arc::clone(&self.bot);
+        let context = Context::new(Arc::clone(&self.shared), position);
         let told = tokio::spawn(
             AssertUnwindSafe(async { bot.notice(context, notice).await }).catch_unwind(),
         );

@@ -55,8 +55,8 @@ mod tests {
 
     #[test]
     fn a_paused_shard_stops_after_its_answers_and_the_events_that_had_arrived_by_then() {
-        let (sent, mut pause) =
-            (Instant::now(), Pause { id: LogIndex(1), stage: PauseStage::AwaitsAnswers });
+        let sent = Instant::now();
+        let mut pause = Pause { id: LogIndex(1), stage: PauseStage::AwaitsAnswers };
         let mut after = |ms, last_command, received, taken| {
             let now = sent + Duration::from_millis(ms);
             pause.advance(now, Some(last_command), Sequence(received), Sequence(taken));

@@ -19,7 +19,8 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let permits = Arc::new(Granted::default());
     let (connector, handles) = Connector::new(gateway.options(), permits).unwrap();
     let connection = ShardConnection { connector, feed: handles.feed, begun: handles.begun };
-    let (fence, stop) = (Fence::default(), CancellationToken::new());
+    let fence = Fence::default();
+    let stop = CancellationToken::new();
     let (_committed, states) = watch::channel(Arc::new(state));
     let log = Arc::new(FakeLog::default());
     log.is_blocked.store(true, Ordering::SeqCst);

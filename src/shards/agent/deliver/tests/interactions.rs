@@ -12,7 +12,8 @@ async fn is_marked(age_ms: u64, is_replayed: bool) -> bool {
     let after = Checkpoint { session: SessionNumber(1), sequence: Sequence(10) };
     let backlogs = Backlogs::new(1 << 20, watch::Sender::default().subscribe());
     backlogs.serve(true);
-    let (stop, interactions) = (CancellationToken::new(), Interactions::default());
+    let stop = CancellationToken::new();
+    let interactions = Interactions::default();
     let (_committed, states) = watch::channel(Arc::default());
     let start = DeliveryStart {
         backlog: Some(backlogs.open((ShardId(0), ShardTotal::ONE, EPOCH), after)),
@@ -52,7 +53,8 @@ async fn is_marked(age_ms: u64, is_replayed: bool) -> bool {
     }
     let id = (NOW_MS - age_ms) << 22;
     let json = format!(r#"{{"op":0,"s":11,"t":"INTERACTION_CREATE","d":{{"id":"{id}"}}}}"#);
-    let (sequence, name) = (Sequence(11), EventName::new("INTERACTION_CREATE"));
+    let sequence = Sequence(11);
+    let name = EventName::new("INTERACTION_CREATE");
     intake.dispatch(Dispatch { sequence, name, json, oddity: None }).unwrap();
 
     loop {

@@ -41,7 +41,8 @@ async fn copy_at(checkpoint: u64) -> (TempDir, GuildCopy, Context) {
 
 #[tokio::test]
 async fn a_guild_whose_introduction_was_cancelled_is_still_unknown() {
-    let (known, (_directory, _copy, context)) = (KnownGuilds::default(), copy_at(2).await);
+    let known = KnownGuilds::default();
+    let (_directory, _copy, context) = copy_at(2).await;
 
     let first = known.missing(&context, GUILD, LATER, false).now_or_never().flatten();
     let second = known.missing(&context, GUILD, LATER, false).await;
@@ -52,7 +53,8 @@ async fn a_guild_whose_introduction_was_cancelled_is_still_unknown() {
 
 #[tokio::test]
 async fn a_guild_that_was_read_just_before_its_copy_was_filled_comes_again() {
-    let (known, (_directory, copy, context)) = (KnownGuilds::default(), copy_at(9).await);
+    let known = KnownGuilds::default();
+    let (_directory, copy, context) = copy_at(9).await;
     let mut reading = pin!(known.missing(&context, GUILD, LATER, false));
     let read = reading.as_mut().now_or_never();
 

@@ -36,9 +36,11 @@ impl LeasedShard {
                 }
             }
         });
-        let (states, stop) = (watch::Sender::new(Arc::new(owned())), CancellationToken::new());
+        let states = watch::Sender::new(Arc::new(owned()));
+        let stop = CancellationToken::new();
         let contexts = watch::Sender::new(shared(states.subscribe(), &lease.fence(), &stop));
-        let ((intake, feed), progress) = (feed(FeedLimits::default()), Arc::default());
+        let (intake, feed) = feed(FeedLimits::default());
+        let progress = Arc::default();
         let start = DeliveryStart {
             backlog,
             role: Default::default(),
@@ -65,7 +67,8 @@ impl LeasedShard {
     fn event(&self, sequence: u64, guild: u64) {
         let json =
             format!(r#"{{"op":0,"s":{sequence},"t":"TYPING_START","d":{{"guild_id":"{guild}"}}}}"#);
-        let (sequence, name) = (Sequence(sequence), EventName::new("TYPING_START"));
+        let sequence = Sequence(sequence);
+        let name = EventName::new("TYPING_START");
         self.intake.dispatch(Dispatch { sequence, name, json, oddity: None }).unwrap();
     }
 }
@@ -93,7 +96,8 @@ async fn events_wait_for_the_next_lease_and_only_an_interrupted_one_comes_again(
 
 #[tokio::test(start_paused = true)]
 async fn a_shard_that_has_a_new_epoch_under_the_next_lease_delivers_nothing() {
-    let (shard, mut state) = (LeasedShard::start(None), owned());
+    let shard = LeasedShard::start(None);
+    let mut state = owned();
     shard.lease.revoke();
     shard.event(1, 1);
 

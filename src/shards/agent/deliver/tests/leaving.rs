@@ -81,7 +81,8 @@ async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_still_delivers_an_event_that_another_guilds_event_has_overtaken() {
-    let (gate, (told, mut got)) = (Arc::new(Semaphore::new(0)), mpsc::unbounded_channel());
+    let gate = Arc::new(Semaphore::new(0));
+    let (told, mut got) = mpsc::unbounded_channel();
     let open = Arc::clone(&gate);
     let rig = Rig::new(|bot| {
         bot.on_event(move |context, _| {

@@ -44,8 +44,11 @@ fn ipc_without_shards(states: &watch::Receiver<Arc<State>>) -> ipc::Options {
         }
     }
 
-    let (me, boot, states) = (NodeId(1), BootEpoch(1), states.clone());
-    let (handlers, residents) = (Handlers::default(), Arc::new(Nowhere));
+    let me = NodeId(1);
+    let boot = BootEpoch(1);
+    let states = states.clone();
+    let handlers = Handlers::default();
+    let residents = Arc::new(Nowhere);
     ipc::Options { me, boot, handlers, residents, states, transport: None }
 }
 
@@ -81,7 +84,9 @@ fn shared(
 /// A state in which this node owns the shard, and the shard has no session.
 fn owned() -> State {
     let mut state = State::default();
-    let (node, boot, total) = (NodeId(1), BootEpoch(1), ShardTotal::ONE);
+    let node = NodeId(1);
+    let boot = BootEpoch(1);
+    let total = ShardTotal::ONE;
     let cluster_config = ClusterConfig { application: ApplicationId(1), total, intents: 0 };
     let step = ShardMove { shard: ShardId(0), from: None, to: node };
     let commands = [
@@ -175,7 +180,8 @@ impl Rig {
         });
         let (intake, feed) = feed(FeedLimits::default());
         let progress = Arc::default();
-        let (fence, stop) = (Fence::default(), CancellationToken::new());
+        let fence = Fence::default();
+        let stop = CancellationToken::new();
         let (committed, states) = watch::channel(Arc::default());
         let report_early = Arc::new(Notify::new());
         let shared = shared(states, &fence, &stop);
@@ -241,7 +247,8 @@ impl Rig {
 
     /// Commits session 1 with a checkpoint at `sequence`.
     fn commit(&self, sequence: u64) {
-        let (mut state, epoch) = (owned(), EPOCH);
+        let mut state = owned();
+        let epoch = EPOCH;
         let health = ShardHealth { last_check: Some(UnixMillis(1)), ..ShardHealth::default() };
         let report = ShardReport::new(ShardId(0), epoch).at(SessionNumber(1), Sequence(sequence));
         let report = ShardReport { health: Some(health), ..report };
@@ -293,7 +300,8 @@ async fn a_guilds_events_are_handled_in_order_and_others_meanwhile() {
     let opened = Arc::clone(&gate);
     let rig = Rig::new(|bot| {
         bot.on_event(move |context, _| {
-            let (told, gate) = (told.clone(), Arc::clone(&gate));
+            let told = told.clone();
+            let gate = Arc::clone(&gate);
             async move {
                 if context.sequence().0 == 11 {
                     gate.notified().await;
@@ -324,7 +332,8 @@ async fn large_events_that_the_bot_has_not_finished_make_the_next_one_wait() {
             async move { drop(finished.await) }
         })
     });
-    let (text, mut running) = (" ".repeat(UNFINISHED_BYTES_MAX / 8), Vec::new());
+    let text = " ".repeat(UNFINISHED_BYTES_MAX / 8);
+    let mut running = Vec::new();
     for guild in 1..=8 {
         rig.raw(10 + guild, "LARGE", format!(r#"{{"d":{{"guild_id":"{guild}"}}}}{text}"#));
         running.push(timeout(DEADLINE, got.recv()).await.unwrap());
@@ -538,10 +547,12 @@ async fn a_fence_that_falls_between_two_events_keeps_the_second_back() {
 async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
     let started = Arc::new(Notify::new());
     let gate = Arc::new(Notify::new());
-    let (has_started, open) = (Arc::clone(&started), Arc::clone(&gate));
+    let has_started = Arc::clone(&started);
+    let open = Arc::clone(&gate);
     let rig = Rig::new(|bot| {
         bot.on_event(move |_, _| {
-            let (started, gate) = (Arc::clone(&started), Arc::clone(&gate));
+            let started = Arc::clone(&started);
+            let gate = Arc::clone(&gate);
             async move {
                 started.notify_one();
                 gate.notified().await;
@@ -564,7 +575,9 @@ async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
 async fn a_lost_session_is_told_with_its_range() {
     let mut rig = Rig::new(|bot| bot);
     let reason = LostReason::InvalidSession;
-    let (session, after, received) = (SessionNumber(1), Sequence(10), Sequence(40));
+    let session = SessionNumber(1);
+    let after = Sequence(10);
+    let received = Sequence(40);
 
     rig.intake.mark(FeedMarker::SessionLost { session, after, received, reason });
 

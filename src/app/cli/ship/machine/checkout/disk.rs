@@ -115,7 +115,8 @@ pub(super) fn remove(top: &Path, path: &Path) -> Result<(), String> {
 
 /// Moves a file from `staging` to the same path in the clone. No file may be in its way, apart from one of its own name.
 pub(super) fn move_in(staging: &Path, top: &Path, path: &Path) -> Result<(), String> {
-    let (from, to) = (staging.join(path), top.join(path));
+    let from = staging.join(path);
+    let to = top.join(path);
     let is_folder = matches!(place(top, path)?, Place::Folder);
     let moved = || -> io::Result<()> {
         if is_folder {

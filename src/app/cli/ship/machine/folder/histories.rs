@@ -123,7 +123,8 @@ impl History {
 
     fn write(&mut self, path: &str) -> String {
         self.writes += 1;
-        let (text, file) = (format!("machine {}", self.writes), self.clones.path(path));
+        let text = format!("machine {}", self.writes);
+        let file = self.clones.path(path);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, &text).unwrap();
         text
@@ -147,7 +148,8 @@ impl History {
     }
 
     async fn run(&mut self, run: Run) {
-        let (start, before) = (self.clones.head(), self.on_disk());
+        let start = self.clones.head();
+        let before = self.on_disk();
         let tracked = self.in_commit(&start);
         let mut own = before.clone();
         own.retain(|path, text| tracked.get(path) != Some(text));
@@ -204,9 +206,11 @@ impl History {
     /// `own` has the files that differed from `HEAD`, or that the bot has written during the run.
     fn check(&self, before: &Files, own: &Files) {
         let named = self.clones.deployed.clone().unwrap();
-        let (after, wanted) = (self.on_disk(), self.in_commit(&named));
+        let after = self.on_disk();
+        let wanted = self.in_commit(&named);
         for path in FILES {
-            let (found, earlier) = (after.get(path), before.get(path));
+            let found = after.get(path);
+            let earlier = before.get(path);
             let is_ignored =
                 self.clones.read(".gitignore").unwrap().lines().any(|line| line == path);
             if let Some(text) = own.get(path) {
