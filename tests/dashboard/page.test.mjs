@@ -389,19 +389,39 @@ test('after a failover, the history and the tile show how long the bot was away'
   assert.deepEqual(complaints, []);
 });
 
+test('a banner that is not degraded says whether the bot answers too', { skip }, async () => {
+  await open({}, { before: (node) => node.serveBot(1) });
+  await settled('#service', 'not known whether it answers: no answer to a command has passed through apolo yet.');
+
+  for (const [received, inTime, line] of [[9, 9, 'The bot answers: 100 %'], [0, 0, 'no command has come'], [9, 0, 'has answered 0 of 9 commands']]) {
+    mock.view.commands = { received, inTime, fallen: false };
+    await settled('#service', line);
+  }
+  assert.equal(await textOf('#verdict-title'), 'Healthy');
+  assert.ok(await page.$eval('#service', (line) => line.checkVisibility()));
+  mock.view.commands.inTime = 9;
+  mock.cause('critical', 'identifies are halted');
+  await settled('#service', 'It is not known whether the bot answers.');
+  mock.endProcess(0);
+  await settled('#service', 'The bot does not answer.');
+
+  assert.deepEqual(complaints, []);
+});
+
 test('a degraded banner says whether the bot answers', { skip }, async () => {
   await open({}, { before: (node) => node.serveBot(2) });
   await settled('#verdict-title', 'Healthy');
-  assert.equal(await page.$eval('#service', (line) => line.checkVisibility()), false);
 
   mock.kill(2);
   await settled('#service', 'The bot does not answer in some guilds.');
   mock.takeOver(2);
-  await settled('#service', 'The bot gets its events. No answer');
+  await settled('#service', 'The bot gets its events. It is not known');
   mock.view.commands = { received: 40, inTime: 40, fallen: false };
   await settled('#service', 'The bot answers: 100 %');
   mock.view.troubles = [{ kind: 'commands' }];
   await settled('#service', 'has missed commands');
+  mock.view.commands = { received: 20, inTime: 0, fallen: true };
+  await settled('#service', 'has answered none of its last commands');
   mock.nodes[1].version = undefined;
   await settled('#service', 'It is not known whether the bot answers');
   mock.endProcess(1);

@@ -1,8 +1,10 @@
 // The first tiles: the share of commands that were answered in time, where their time went, and the held ones. Also the
-// line of a degraded banner that says whether the bot answers.
+// banner's line that says whether the bot answers.
 
-import { isUnheard } from './nodes.js';
+import { isCutOff, isUnheard } from './nodes.js';
 import { NONE, milliseconds, number, percent, plural, write } from './words.js';
+
+const UNKNOWN = 'It is not known whether the bot answers';
 
 const at = (id) => document.getElementById(id);
 
@@ -20,14 +22,14 @@ export function renderCommands({ causes, commands, gateway }) {
   }
 }
 
-// "Degraded" may mean a lost spare machine, or users who get no answer. The owner needs to know which.
+// The verdict is about the nodes, and says little about what users get: "Degraded" may mean a lost spare machine, and a
+// "Healthy" bot may have ignored its last commands.
 export function renderService(status, level) {
-  const text = level === 'degraded' ? service(status) : '';
-  at('service').hidden = !text;
-  write(at('service'), text);
+  const isKnown = status && !['unknown', 'waiting'].includes(level) && !isCutOff(status);
+  write(at('service'), isKnown ? service(status, level) : `${UNKNOWN}.`);
 }
 
-function service(status) {
+function service(status, level) {
   const { commands, gateway, health, troubles = [] } = status;
   const has = (...kinds) => troubles.some((trouble) => kinds.includes(trouble.kind));
   const total = gateway?.total ?? 0;
@@ -36,13 +38,18 @@ function service(status) {
   const silent = gateway?.copies?.rows.filter((row) => row.silent) ?? [];
   const away = total ? total - gateway.connected + loading + silent.length : 0;
   const isWholeBotSilent = silent.some((row) => row.botShard === null) || (total === 1 && has('botSilent'));
-  if (has('noBot', 'botStopped') || isWholeBotSilent || (total && away >= total)) return 'The bot does not answer.';
+  if (has('noBot', 'botStopped') || isWholeBotSilent || (total && away >= total) || health?.readyShards === 0) return 'The bot does not answer.';
   if (away) return `The bot does not answer in some guilds: ${number(away)} of ${plural(total, 'bot shard')} can't.`;
   if (has('botSilent') || health?.readyShards < health?.totalShards) return 'The bot does not answer in some guilds.';
-  if (rows.some((row) => isUnheard(status, row.process?.node))) return 'It is not known whether the bot answers: its node is silent.';
+  if (rows.some((row) => isUnheard(status, row.process?.node))) return `${UNKNOWN}: its node is silent.`;
+  if (commands?.fallen && !commands.inTime) return 'The bot has answered none of its last commands in time.';
   if (has('commands')) return 'The bot gets its events, but has missed commands in the last minute.';
+  // The last minute's commands may all be from before the trouble.
+  if (level === 'critical') return `${UNKNOWN}.`;
   if (commands?.inTime) return `The bot answers: ${percent(commands.inTime, commands.received)} of the last minute's commands in time.`;
-  return total ? 'The bot gets its events. No answer to a command was seen in the last minute.' : '';
+  if (commands?.received) return `The bot has answered 0 of ${plural(commands.received, 'command')} in time in the last minute.`;
+  const why = commands ? 'no command has come in the last minute' : 'no answer to a command has passed through apolo yet';
+  return total ? `The bot gets its events. It is not known whether it answers: ${why}.` : `${UNKNOWN}: ${why}.`;
 }
 
 function renderHeld(held) {

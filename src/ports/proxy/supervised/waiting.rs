@@ -137,6 +137,12 @@ impl SupervisedConnections {
     pub fn has_api_bypass(&self) -> bool {
         self.waiting.bypassing.has_any()
     }
+
+    /// Whether a process is connected, and a library has asked this node for Discord's API.
+    pub fn has_api_user(&self) -> bool {
+        let is_used = self.waiting.api_used_at.lock().unpoisoned().is_some();
+        is_used && self.has_process()
+    }
 }
 
 /// For the sessions and the REST port.

@@ -15,16 +15,65 @@ const ANSWERABLE_MS: u32 = 3_000;
 /// By when Discord has confirmed an answer that it got in time.
 const CONFIRMED_MS: u32 = ANSWERABLE_MS + 1_000;
 
+/// Fewer commands in a row may be ones that the bot ignores on purpose, such as clicks on an old message.
+const UNANSWERED_RUN_MIN: u32 = 20;
+
+/// A bot that usually ignores many commands needs a run that is this unlikely.
+const UNANSWERED_RUN_CHANCE_MAX: f64 = 1e-6;
+
 /// What is known from before the last minute.
 #[derive(Debug, Default)]
 pub(super) struct CommandHistory {
-    has_seen_answer: bool,
+    answers: KnownAnswers,
     usual: UsualShare,
+    run: UnansweredRun,
+    /// The length of that run, if only it shows the fall.
+    pub(super) unanswered_in_a_row: Option<u32>,
+}
+
+/// Whether the bot's answers pass through the nodes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum KnownAnswers {
+    #[default]
+    Unknown,
+    /// None has yet, but its other REST requests do.
+    Expected,
+    Seen,
+    /// None has for a long time, so the bot may send them past apolo.
+    NoLongerExpected,
+}
+
+/// The commands that the bot has got since its last answer. They show a fall that the last minute does not: without a
+/// usual share, or in a bot with few commands.
+#[derive(Debug, Default)]
+struct UnansweredRun {
+    /// How many of them have left the last minute.
+    expired: u32,
+    /// The usual share before the run, which lowers it.
+    usual_per_mille: Option<u32>,
+}
+
+impl UnansweredRun {
+    /// Its length with the `recent` commands, if it is older than a minute and too long to be chance.
+    fn alarming_length(&self, recent: u32) -> Option<u32> {
+        let length = self.expired.saturating_add(recent);
+        let ignored = 1.0 - f64::from(self.usual_per_mille.unwrap_or(1_000)) / 1_000.0;
+        let is_unlikely = ignored.powf(f64::from(length)) <= UNANSWERED_RUN_CHANCE_MAX;
+        (self.expired > 0 && length >= UNANSWERED_RUN_MIN && is_unlikely).then_some(length)
+    }
 }
 
 impl CommandHistory {
+    /// Notes that the bot sends REST requests through a node.
+    pub(super) fn expect_answers(&mut self) {
+        if self.answers == KnownAnswers::Unknown {
+            self.answers = KnownAnswers::Expected;
+        }
+    }
+
     /// Judges the `recent` interactions, and learns from those that have just `expired`. `None` until an answer was
-    /// seen. Only the cluster's gateway notes its writes, so without it a received interaction counts as delivered.
+    /// seen, or the expected ones are missing. Only the cluster's gateway notes its writes, so without it a received
+    /// interaction counts as delivered.
     pub(super) fn judge(
         &mut self,
         recent: &[StageAges],
@@ -33,19 +82,28 @@ impl CommandHistory {
         now: Instant,
     ) -> Option<CommandsView> {
         if self.usual.forget_after_long_fall(now) {
-            self.has_seen_answer = false;
+            *self = Self { answers: KnownAnswers::NoLongerExpected, ..Self::default() };
         }
-        self.has_seen_answer |=
-            recent.iter().any(|ages| ages.at(Received).zip(ages.at(Answered)).is_some());
-        if !self.has_seen_answer {
-            return None;
-        }
-        let expired = count(expired, uses_gateway);
-        // Undelivered commands are never usual.
-        self.usual.learn(expired.received - expired.undelivered, expired.in_time);
         let mut view = count(recent, uses_gateway);
+        let expired = count(expired, uses_gateway);
+        if recent.iter().any(|ages| ages.at(Received).zip(ages.at(Answered)).is_some()) {
+            self.answers = KnownAnswers::Seen;
+            self.run = UnansweredRun { expired: 0, usual_per_mille: self.usual.per_mille() };
+        } else {
+            self.run.expired = self.run.expired.saturating_add(expired.unanswered);
+        }
+        let run = self.run.alarming_length(view.unanswered);
+        match self.answers {
+            // Undelivered commands are never usual.
+            KnownAnswers::Seen => {
+                self.usual.learn(expired.received - expired.undelivered, expired.in_time);
+            }
+            KnownAnswers::Expected if run.is_some() => {}
+            _ => return None,
+        }
         view.usual_per_mille = self.usual.per_mille();
-        view.fallen = has_fallen(&view);
+        self.unanswered_in_a_row = if has_fallen(&view) { None } else { run };
+        view.fallen = has_fallen(&view) || run.is_some();
         self.usual.note_verdict(view.fallen, now);
         Some(view)
     }
@@ -164,5 +222,57 @@ mod tests {
         assert_eq!(judge(30, 70, 0), Some(true));
         assert!((1..60).all(|minute| judge(0, 0, minute) == Some(true)));
         assert_eq!(judge(0, 0, 60), None);
+    }
+
+    /// Takes the commands of each minute, and returns the first minute with a fall.
+    fn first_fall(history: &mut CommandHistory, minutes: &[Vec<StageAges>]) -> Option<usize> {
+        let start = Instant::now();
+        (0..minutes.len()).find(|&minute| {
+            let expired = minute.checked_sub(1).map_or(&[][..], |before| &minutes[before]);
+            let now = start + Duration::from_mins(minute as u64);
+            history.judge(&minutes[minute], expired, true, now).is_some_and(|view| view.fallen)
+        })
+    }
+
+    #[test]
+    fn twenty_unanswered_commands_in_a_row_are_a_fall_without_a_usual_share() {
+        for (each_minute, minute) in [(20, 2), (2, 10)] {
+            let mut minutes = vec![vec![IGNORED; each_minute]; 30];
+            minutes[0] = vec![IN_TIME];
+            let mut history = CommandHistory::default();
+
+            assert_eq!(first_fall(&mut history, &minutes), Some(minute));
+            assert!(history.unanswered_in_a_row >= Some(20));
+            assert!(!history.judge(&[IN_TIME], &[], true, Instant::now()).unwrap().fallen);
+        }
+    }
+
+    #[test]
+    fn a_bot_with_few_commands_does_not_get_used_to_answering_none() {
+        let minutes = [vec![vec![IN_TIME; 2]; 15], vec![vec![IGNORED; 2]; 30]].concat();
+
+        assert_eq!(first_fall(&mut CommandHistory::default(), &minutes), Some(24));
+    }
+
+    #[test]
+    fn a_bot_that_ignores_most_commands_may_ignore_forty_in_a_row() {
+        let minutes = [vec![hundred(10, IGNORED); 3], vec![vec![IGNORED; 2]; 20]].concat();
+
+        assert_eq!(first_fall(&mut CommandHistory::default(), &minutes), None);
+    }
+
+    #[test]
+    fn a_bot_that_has_never_answered_falls_only_if_its_requests_pass_a_node_and_for_an_hour() {
+        let minutes = vec![vec![IGNORED; 20]; 9];
+        let mut history = CommandHistory::default();
+        assert_eq!(first_fall(&mut CommandHistory::default(), &minutes), None);
+
+        history.expect_answers();
+
+        assert_eq!(first_fall(&mut history, &minutes), Some(1));
+        let later = Instant::now() + Duration::from_mins(61);
+        assert_eq!(history.judge(&minutes[0], &minutes[0], true, later), None);
+        history.expect_answers();
+        assert_eq!(first_fall(&mut history, &minutes), None);
     }
 }

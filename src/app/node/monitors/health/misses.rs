@@ -15,6 +15,8 @@ const WINDOW: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MissedCommands<'a> {
     pub(super) commands: CommandsView,
+    /// Set if only this shows the fall.
+    pub(super) unanswered_in_a_row: Option<u32>,
     pub(super) bot_shards: &'a BTreeMap<u32, BotShardFigures>,
     pub(super) absence: Option<RecentAbsence>,
     pub(super) holding: Holding,
@@ -43,6 +45,12 @@ enum MissCause {
 impl MissedCommands<'_> {
     /// `None` unless the share has fallen, in the whole bot or in a bot shard.
     pub(super) fn warning(&self) -> Option<String> {
+        if let Some(count) = self.unanswered_in_a_row {
+            return Some(format!(
+                "the bot has answered none of its last {count} commands, unless its answers bypass apolo; they have \
+                 reached it, so look for errors in `apolo logs`"
+            ));
+        }
         let bot_shards = self.fallen_bot_shards();
         let Some(note) = self.commands.note() else {
             return Some(format!(
@@ -154,6 +162,7 @@ mod tests {
         };
         MissedCommands {
             commands,
+            unanswered_in_a_row: None,
             bot_shards: &NO_BOT_SHARDS,
             absence: None,
             holding: Holding::Off,
@@ -235,6 +244,15 @@ mod tests {
             missed.commands.fallen = fallen;
             assert!(missed.warning().unwrap().contains(names), "{:?}", missed.warning());
         }
+    }
+
+    #[test]
+    fn a_run_of_unanswered_commands_is_a_warning_even_in_a_minute_without_commands() {
+        let commands = CommandsView { fallen: true, ..CommandsView::default() };
+
+        let missed = MissedCommands { commands, unanswered_in_a_row: Some(20), ..missed([0; 4]) };
+
+        assert!(missed.warning().unwrap().contains("has answered none of its last 20 commands"));
     }
 
     #[test]

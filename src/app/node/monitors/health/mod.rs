@@ -373,6 +373,7 @@ impl HealthMonitor {
             has_slow_client: self.connections.has_overflowed(now),
             withheld_commands: self.connections.withheld_commands(now),
             bot_bypasses_api: self.connections.has_api_bypass(),
+            bot_uses_api: self.connections.has_api_user(),
             bot_start_ms: known.bot_start.map(whole_millis),
             copies: self.copies.usages(),
             replacing: self.own_deploys().replacing(now),

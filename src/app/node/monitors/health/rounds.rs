@@ -182,6 +182,11 @@ impl HealthRounds {
         let expired = self.monitor.interactions.table().expire(now);
         let recent = self.monitor.interactions.table().settled(now);
         let uses_gateway = self.uses_gateway();
+        if self.monitor.connections.has_api_user()
+            || self.monitor.known().heard.values().any(|(_, signs)| signs.bot_uses_api)
+        {
+            self.history.expect_answers();
+        }
         self.history.judge(&recent, &expired, uses_gateway, now)
     }
 
@@ -279,7 +284,9 @@ impl HealthRounds {
         };
         let known = self.monitor.known();
         let absence = known.absence.recent(now);
-        MissedCommands { commands, bot_shards: &known.figures, absence, holding }.warning()
+        let unanswered_in_a_row = self.history.unanswered_in_a_row;
+        let bot_shards = &known.figures;
+        MissedCommands { commands, unanswered_in_a_row, bot_shards, absence, holding }.warning()
     }
 
     fn observe_nodes(&mut self, state: &State, now: Instant) -> Vec<ObservedNode> {

@@ -81,6 +81,9 @@ pub(super) struct NodeSigns {
     /// Whether a process there gets no held commands, because its REST requests go elsewhere.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) bot_bypasses_api: bool,
+    /// Whether a process there sends its REST requests through that node, so that its answers to commands would be seen.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bot_uses_api: bool,
     /// How long the bot's last start took, as far as the node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_start_ms: Option<u64>,
