@@ -117,6 +117,27 @@ test('silence is shown, and so is its end', { skip }, async () => {
   await settled('#verdict-title', 'Healthy');
 });
 
+for (const [nodes, wayOn] of [[3, 'Open it on another one: apolo-2, apolo-1 (was lost).'], [1, 'It is the only node.']]) {
+  test(`the page of a dead node names the way on, in a cluster of ${nodes}`, { skip }, async () => {
+    await open({ nodes }, { before: (node) => nodes > 1 && node.kill(1) });
+    assert.equal(await page.$eval('#way-on', (line) => line.checkVisibility()), false);
+    // The node starts once more, and dies before it knows its cluster.
+    Object.assign(mock, { nodes: [], shards: [] }).view.waiting = 'looking for its cluster';
+    await settled('#verdict-title', 'Waiting');
+
+    mock.close();
+    await page.evaluate(() => {
+      const real = Date.now;
+      const started = performance.now();
+      Date.now = () => real() + 100 * (performance.now() - started);
+    });
+
+    await settled('#way-on', wayOn);
+    assert.ok(await page.$eval('#way-on', (line) => line.checkVisibility()));
+    assert.equal(await textOf('#service'), 'It is not known whether the bot answers.');
+  });
+}
+
 test('a node that refuses the streams is asked again', { skip }, async () => {
   await open();
   mock.refuses = true;

@@ -13,7 +13,7 @@ import { Rest } from './rest.js';
 import { Shards } from './shards.js';
 import { Stream } from './stream.js';
 import { EVENT_KINDS, Timeline } from './timeline.js';
-import { NONE, bytes, compact, milliseconds, moment, number, plural, rate, release, span, write } from './words.js';
+import { NONE, bytes, compact, list, milliseconds, moment, number, plural, rate, release, span, write } from './words.js';
 
 // A browser opens at most six connections to a host, so a tab that stays in the background closes its second stream.
 const HIDDEN_MAX_MS = 60_000;
@@ -22,6 +22,8 @@ const RATES_MAX = 120;
 const at = (id) => document.getElementById(id);
 
 let status = null;
+// From the last status that had any members. A node that starts again has none at first.
+let otherNodes = null;
 let rates = [];
 let asked = false;
 
@@ -48,6 +50,7 @@ const main = new Stream('/api/v1/status/stream', {
     const other = status && (status.node.id !== view.node.id || view.node.uptimeMs < status.node.uptimeMs);
     view.nodes?.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
     status = view;
+    if (view.nodes?.length) otherNodes = view.nodes.filter((node) => node.id !== view.node.id);
     shards.doubt((view.nodes ?? []).map((it) => it.name).filter((name) => isUnheard(view, name)));
     // Rows of shards come together with the status. If none came, no shard has received an event, and the rates must
     // fall.
@@ -98,10 +101,19 @@ function renderLink() {
   const quiet = span(Date.now() - (main.lastAt ?? main.openedAt));
   const stale = since ? `Stale since ${since}` : 'No answer';
   write(at('link-text'), { opening: 'Connecting', live: 'Live', reconnecting: 'Reconnecting', stale }[state]);
-  at('old').hidden = state !== 'stale';
+  at('old').hidden = at('way-on').hidden = state !== 'stale';
   if (state !== 'stale') return;
   const why = `The node has not answered for ${quiet}.`;
   write(at('old'), since ? `${why} The data below is from ${since}, and may be out of date.` : `${why} It is down, or the network between it and this browser is.`);
+  write(at('way-on'), wayOn());
+}
+
+// The status has no addresses, and a node's port is often open only on its own machine. So these are names, not links.
+function wayOn() {
+  if (!otherNodes) return 'If the cluster has other nodes, each of them has this page too.';
+  if (!otherNodes.length) return 'It is the only node. Check its machine, and start it again if it has ended.';
+  const names = otherNodes.toSorted((a, b) => a.lost - b.lost).map(({ name, lost }) => (lost ? `${name} (was lost)` : name));
+  return `Every node has this page. Open it on another one: ${list(names)}.`;
 }
 
 function judged() {
