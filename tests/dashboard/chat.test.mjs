@@ -71,6 +71,23 @@ class Chat {
     }
   }
 
+  /** Clicks twice before the simulator can answer, and checks that one turn is sent. */
+  async doubleClick(selector) {
+    const sent = await this.page.$eval(selector, (button) => {
+      const real = window.fetch;
+      let turns = 0;
+      window.fetch = (url, options) => {
+        if (url.endsWith('/say')) turns += 1;
+        return real(url, options);
+      };
+      button.click();
+      button.click();
+      window.fetch = real;
+      return turns;
+    });
+    assert.equal(sent, 1, selector);
+  }
+
   /** Checks that keys reach the input without a click. */
   async takesKeys() {
     await this.page.keyboard.type('hi');
@@ -120,12 +137,14 @@ function chatTest(name, words, act) {
 
 /** Uses a command, a modal and a button. */
 async function order(chat, count) {
-  await chat.type('/ord', `${count}`);
+  await chat.type('/ord');
+  await chat.page.keyboard.sendCharacter(`${count}`);
+  await chat.doubleClick('#send');
   await chat.sees(`${count} × Margherita`);
   await chat.press('Add a note');
   await (await chat.page.waitForSelector('#modal[open] [data-field]')).type(`${count} dips`);
   if (SHOTS) await chat.look('modal');
-  await chat.press('Submit');
+  await chat.doubleClick('#modal .primary');
   await chat.sees(`Noted: ${count} dips`);
   await chat.page.waitForSelector('#modal:not([open])');
   await chat.takesKeys();

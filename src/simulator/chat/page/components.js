@@ -1,6 +1,6 @@
 // Draws embeds, buttons, select menus and modals. Anything else is shown as JSON.
 
-import { asJson, byId, make, orJson, say, things } from "./shared.js";
+import { asJson, byId, make, orJson, say, submit, things } from "./shared.js";
 import { link, prose } from "./text.js";
 
 // Discord's types of components.
@@ -104,7 +104,7 @@ export function openModal(modal) {
   const onsubmit = async (event) => {
     event.preventDefault();
     const fields = Object.fromEntries([...dialog.querySelectorAll("[data-field]")].map((it) => [it.dataset.field, valueOf(it)]));
-    if (await say({ custom_id: modal.custom_id, fields }, problem)) dialog.close();
+    if (await submit(event.target, { custom_id: modal.custom_id, fields }, problem)) dialog.close();
   };
   dialog.replaceChildren(make("form.stack", { onsubmit },
     make("h2", { id: "modal-title" }, modal.title),

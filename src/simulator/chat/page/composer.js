@@ -1,7 +1,7 @@
 // The input: messages, suggestions for commands and mentions, and a command's options.
 
 import { field, menu } from "./components.js";
-import { byId, make, post, redraw, say, things } from "./shared.js";
+import { byId, make, post, redraw, say, submit, things } from "./shared.js";
 import { messageOptions } from "./transcript.js";
 
 // Discord's types of commands, and of options.
@@ -138,8 +138,9 @@ form.onsubmit = async (event) => {
   if (!command && input.value.startsWith("/") && suggestions.length) return suggestions[current].take();
   if (sent.content?.trim() === "") return;
   // The input is free for the next message at once. Options stay until they are accepted.
-  if (!form.querySelector("[data-option]")) write("");
-  if (!await say(sent)) input.value ||= sent.content ?? "";
+  const option = form.querySelector("[data-option]");
+  if (!option) write("");
+  if (!await (option ? submit(option, sent) : say(sent))) input.value ||= sent.content ?? "";
   else if (chosen && chosen === command) write("");
 };
 

@@ -77,6 +77,21 @@ export async function post(path, body, problem = byId("problem")) {
   }
 }
 
+const sending = new WeakSet();
+
+/**
+ * Sends a form that stays open until the simulator accepts it. Meanwhile, a second click or Enter sends nothing.
+ * @param {Element} form or one of its fields
+ * @param {object} turn
+ */
+export async function submit(form, turn, problem) {
+  if (sending.has(form)) return undefined;
+  sending.add(form);
+  const answer = await say(turn, problem);
+  sending.delete(form);
+  return answer;
+}
+
 /** The turns that this tab has begun. Only their modals open by themselves. */
 export const ownTurns = new Set();
 
