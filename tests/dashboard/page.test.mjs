@@ -374,9 +374,23 @@ function runBot(node) {
   node.view.gateway.copies = { wanted: 1, ready: 1, hosts: ['apolo-1'], rows };
 }
 
+test('a node that has restarted does not claim that the bot was never away', { skip }, async () => {
+  await open({}, { before: (node) => {
+    runBot(node);
+    node.nodes[0].boot = 1;
+  } });
+  await settled('#away', 'not yet');
+
+  mock.nodes[0].boot = 2;
+  await settled('#away', 'unknown');
+  assert.match(await textOf('#away-under'), /^this node was down itself until .+ ago$/);
+  Object.assign(mock.view.gateway.copies, { lastAwayMs: 11_000, backForMs: 80_000 });
+  await settled('#away', '11');
+});
+
 test('a crash shows its step, and its error only with the API token', { skip }, async () => {
   await open({}, { before: runBot });
-  await settled('#away', 'never');
+  await settled('#away', 'unknown');
   assert.equal(await page.$eval('#error-unlock', (it) => it.hidden), true);
 
   mock.view.gateway.copies.ready = 0;
@@ -485,6 +499,7 @@ test('each bot shard has its events a second and its answered share, which is ma
 
 test('nothing is green of which the node has no news', { skip }, async () => {
   await open({ shards: 6 }, { before: runBot });
+  mock.nodes[0].boot = 1;
   const green = () => page.$$eval('.cell[data-state="ready"], .gateway .badge.up', (all) => all.length);
   await settled('#legend', '6 ready');
   assert.equal(await green(), 8);

@@ -46,7 +46,7 @@ pub struct CopiesView {
     /// The names of the nodes that need a restart, because the token in their `.env` has changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub token_changed_on: Vec<String>,
-    /// How long the bot was last away since this node started, in milliseconds. It is measured once a second.
+    /// How long the bot was last away, in milliseconds, if a running node has seen that. It is measured once a second.
     pub last_away_ms: Option<u64>,
     /// How long ago that has ended.
     pub back_for_ms: Option<u64>,

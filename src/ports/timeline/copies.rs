@@ -231,6 +231,24 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_has_run_before_begins_with_the_gap_in_its_timeline_and_the_bots_new_node() {
+        let opening = |hosts: &Hosts, node| {
+            let narrator = crate::timeline::Narrator::new(Arc::new(hosts.0.clone()));
+            narrator.own_restart(NodeId(node)).map(|fact| fact.text())
+        };
+        let mut hosts = Hosts::new(0, false);
+        hosts.start_on(2);
+        assert_eq!(opening(&hosts, 1), None);
+
+        hosts.boot(1);
+        hosts.boot(2);
+
+        let gap = "has restarted, and does not know what has happened while it was down";
+        assert_eq!(opening(&hosts, 1).unwrap(), format!("node-1 {gap}; the bot is now on node-2"));
+        assert_eq!(opening(&hosts, 2).unwrap(), format!("node-2 {gap}"));
+    }
+
+    #[test]
     fn a_deploy_has_a_beginning_and_an_end() {
         let mut hosts = Hosts::new(0, false);
         let copy = hosts.start_on(1)[0];

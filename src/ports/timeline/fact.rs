@@ -233,7 +233,7 @@ impl Fact {
         match self.kind {
             FactKind::NodeJoined => format!("{node} joined the cluster"),
             FactKind::NodeLeft => format!("{node} left the cluster"),
-            FactKind::NodeStarted => format!("{node} has restarted"),
+            FactKind::NodeStarted => format!("{node} has restarted{}", self.more),
             FactKind::NodeLost if self.shards.is_empty() => {
                 format!("{node} is lost; it had no shards")
             }

@@ -1,6 +1,10 @@
 //! Follows the replicated state, and turns its changes into facts.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -9,7 +13,7 @@ use super::{
     diff::{self, MovedShard, name},
     spans::OpenSpans,
 };
-use apolo_base::model::{NodeId, ShardId};
+use apolo_base::model::{BootEpoch, NodeId, ShardId};
 use apolo_consensus::state::{Drain, NodePresence, State};
 
 /// Turns changes of the state into facts. If it misses some states in between, it reports the result of their changes.
@@ -40,6 +44,21 @@ impl Narrator {
     pub const fn with_silence(mut self, lost_after: Duration) -> Self {
         self.lost_after = lost_after;
         self
+    }
+
+    /// The first fact of a node that has run before. Its saved timeline ends when it went down, and would otherwise seem to
+    /// say that nothing has happened since, and that the bot is where it was.
+    pub fn own_restart(&self, me: NodeId) -> Option<Fact> {
+        let state = &self.before;
+        let node = state.nodes().get(&me).filter(|node| node.boot > BootEpoch(1))?;
+        let mut more = ", and does not know what has happened while it was down".to_owned();
+        let staying = state.copies().placed.values().filter(|copy| !copy.is_stopping);
+        let hosts: BTreeSet<_> = staying.map(|copy| name(state, copy.node)).collect();
+        if hosts.iter().any(|host| *host != node.name) {
+            more += "; the bot is now on ";
+            more += &Vec::from_iter(hosts).join(", ");
+        }
+        Some(Fact { more, ..Fact::at(FactKind::NodeStarted, node.name.clone()) })
     }
 
     /// Returns what has changed since the last call. `now` is used to measure durations.

@@ -24,6 +24,7 @@ pub(in crate::app::node) async fn record_timeline(
     // A follower keeps its vote for one election timeout, and then waits for about another.
     let timing = Timing::of(profile);
     let mut narrator = Narrator::new(first).with_silence(timing.ttl + timing.margin);
+    timeline.push(narrator.own_restart(raft.id()), UnixMillis::now());
     loop {
         let changed = stop.run_until_cancelled(states.changed()).await;
         if !matches!(changed, Some(Ok(()))) {

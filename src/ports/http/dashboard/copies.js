@@ -54,12 +54,19 @@ export class Copies {
     write(at('copies-under'), `${ready}${isKnown ? '' : ', as last known'}; ${where}`);
     const [away, under] = !isKnown ? ['unknown', 'this node has no news of it']
       : isAway(status) ? ['now', 'it gets no events, or does not answer']
-        : lastAwayMs ? [span(lastAwayMs), `until ${span(backForMs)} ago`] : ['never', 'since this node started'];
+        : lastAwayMs ? [span(lastAwayMs), `until ${span(backForMs)} ago`] : unseenAbsence(status);
     write(at('away'), away);
     write(at('away-under'), under);
     at('away').classList.toggle('bad', away === 'now');
     this.table.fill(rows, (row, nth) => nth);
   }
+}
+
+// A node that went down with the bot has not seen the outage, and may have no other node that tells it.
+function unseenAbsence({ node, nodes = [] }) {
+  const ago = `${span(node.uptimeMs)} ago`;
+  const hasRestarted = nodes.some(({ id, boot }) => id === node.id && boot > 1);
+  return hasRestarted ? ['unknown', `this node was down itself until ${ago}`] : ['not yet', `since this node started, ${ago}`];
 }
 
 // A bot on the WebSocket API has no bot shards, and never counts as ready.

@@ -27,6 +27,10 @@ pub(super) struct BotAbsence {
     /// What has happened since the last sign of life.
     cause: AbsenceCause,
     crashes: u32,
+    /// The first sign of life that this process has seen. It can't measure an absence that began earlier.
+    first_alive_at: Option<Instant>,
+    /// The last such absence that another node has measured, like `last`.
+    missed: Option<(Instant, Duration)>,
 }
 
 /// Why the bot was away.
@@ -68,6 +72,7 @@ impl BotAbsence {
     pub(super) fn observe(&mut self, silence: Option<Duration>, now: Instant) -> Option<Duration> {
         let was_away = std::mem::replace(&mut self.is_away, silence.is_none());
         let before = std::mem::replace(&mut self.alive_at, now.checked_sub(silence?));
+        self.first_alive_at.get_or_insert(now);
         let cause = std::mem::take(&mut self.cause);
         if !was_away {
             return None;
@@ -76,6 +81,18 @@ impl BotAbsence {
         self.last = Some((now, lasted));
         self.last_cause = cause;
         Some(lasted)
+    }
+
+    /// Takes the last absence that another node has measured. The node that was killed with the bot has not seen it.
+    pub(super) fn hear(&mut self, ended: Instant, lasted: Duration) {
+        if self.first_alive_at.is_none_or(|first| ended.duration_since(first) < lasted) {
+            self.missed = self.missed.max(Some((ended, lasted)));
+        }
+    }
+
+    /// When the last known absence ended, and how long it was.
+    pub(super) fn last_known(&self) -> Option<(Instant, Duration)> {
+        self.last.or(self.missed)
     }
 
     /// The longer one of the present absence and the last one, unless that is old.
@@ -169,6 +186,25 @@ mod tests {
         });
 
         assert_eq!(spans, [None, None, None, None, Some(11), Some(11)]);
+    }
+
+    #[test]
+    fn a_node_that_starts_learns_of_the_absence_that_it_has_missed_and_measures_later_ones() {
+        let mut absence = BotAbsence::default();
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        absence.observe(None, at(20));
+        absence.observe(Some(Duration::ZERO), at(25));
+        assert_eq!(absence.last_known(), None);
+
+        for (ended, lasted) in [(26, 16), (5, 4), (40, 7)] {
+            absence.hear(at(ended), Duration::from_secs(lasted));
+        }
+
+        assert_eq!(absence.last_known(), Some((at(26), Duration::from_secs(16))));
+        absence.observe(None, at(26));
+        absence.observe(Some(Duration::ZERO), at(50));
+        assert_eq!(absence.last_known(), Some((at(50), Duration::from_secs(25))));
     }
 
     #[test]

@@ -49,7 +49,7 @@ use apolo_ports::proxy::{BotShardCounters, BotShardCounts, SupervisedConnections
 use apolo_shards::agent::ShardRegistry;
 use delays::{CALM_TICK, Delays};
 use troubles::{BOT_SILENT_FROM_MS, ObservedNode, SILENT_FROM, SilentCopies};
-use wire::NodeSigns;
+use wire::{EndedAbsence, NodeSigns};
 
 pub(in crate::app::node) use wire::{HealthCursor, HealthReport, WebhookSign};
 
@@ -151,8 +151,8 @@ impl HealthMonitor {
             row.crashed_ms_ago = age.map(whole_millis);
         }
         copies.crash_loop.clone_from(&known.crash_loop);
-        copies.last_away_ms = known.absence.last.map(|(_, span)| whole_millis(span));
-        copies.back_for_ms = known.absence.last.map(|(at, _)| whole_millis(at.elapsed()));
+        copies.last_away_ms = known.absence.last_known().map(|(_, span)| whole_millis(span));
+        copies.back_for_ms = known.absence.last_known().map(|(at, _)| whole_millis(at.elapsed()));
         for row in &mut copies.rows {
             let count = known.crashes.restarts.counts.get(&row.bot_shard.unwrap_or_default());
             row.silent = row.status == CopyStatus::Ready
@@ -238,6 +238,10 @@ impl HealthMonitor {
             bot_name: known.bot_name.clone(),
             restarts: Some(known.crashes.restarts.clone())
                 .filter(|restarts| !restarts.counts.is_empty()),
+            absence: known.absence.last.map(|(ended, lasted)| EndedAbsence {
+                lasted_ms: whole_millis(lasted),
+                back_for_ms: whole_millis(now - ended),
+            }),
         }
     }
 
@@ -339,6 +343,11 @@ impl HealthMonitor {
         let mut known = self.known();
         known.bot_name = known.bot_name.take().or(report.bot_name);
         known.crashes.take(report.restarts.unwrap_or_default());
+        if let Some(EndedAbsence { lasted_ms, back_for_ms }) = report.absence
+            && let Some(ended) = asked.checked_sub(Duration::from_millis(back_for_ms))
+        {
+            known.absence.hear(ended, Duration::from_millis(lasted_ms));
+        }
         for (node, age_ms, signs) in report.nodes {
             let Some(at) = asked.checked_sub(Duration::from_millis(age_ms)) else { continue };
             if node != self.me && known.heard.get(&node).is_none_or(|(last, _)| *last < at) {

@@ -29,6 +29,16 @@ pub(in crate::app::node) struct HealthReport {
     pub(super) bot_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restarts: Option<RestartCounts>,
+    /// The bot's last absence that this node has measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) absence: Option<EndedAbsence>,
+}
+
+/// An absence of the bot that is over.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct EndedAbsence {
+    pub(super) lasted_ms: u64,
+    pub(super) back_for_ms: u64,
 }
 
 /// What only a node itself can measure.
