@@ -230,7 +230,11 @@ impl LeaderLoop {
                 _ = verdicts.changed() => {}
                 _ = reach.changed() => {}
                 news = self.permit_issuer.news() => match news {
-                    PermitNews::Asked(ask) => self.permit_issuer.ask(ask, &states.borrow()),
+                    PermitNews::Asked(asks) => {
+                        for ask in asks {
+                            self.permit_issuer.ask(ask, &states.borrow());
+                        }
+                    }
                     PermitNews::Used(used) => self.permit_issuer.note(used),
                     PermitNews::Over => return,
                 },

@@ -1,10 +1,12 @@
 //! The leader's side: commits the grants that the limiter allows, and gives out their permits.
 
+use std::{collections::BTreeMap, time::Duration};
+
 use futures_util::future::{join, join_all};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
-    time::Instant,
+    time::{Instant, sleep_until},
 };
 
 use apolo_base::log::debug;
@@ -21,14 +23,21 @@ use super::{
 /// How many grants are proposed at the same time. Raft accepts many more.
 const GRANTS_AT_ONCE: usize = 64;
 
+/// Each piece of news costs the leader's loop a round over all shards. So from this many waiting shards on, further
+/// requests are taken together, after a pause.
+const GATHERED_FROM_WAITING: usize = 64;
+const GATHERED_FOR: Duration = Duration::from_millis(100);
+
 /// Grants identify permits to waiting shards, as far as the limits allow.
 #[derive(Debug)]
 pub(crate) struct PermitIssuer {
     asks: mpsc::Receiver<QueuedPermit>,
-    spawn_delay: std::time::Duration,
+    spawn_delay: Duration,
     limiter: IdentifyRateLimiter,
     /// The shards that wait for a permit, each with the channel for it.
-    waiting: Vec<(ShardId, oneshot::Sender<Permit>)>,
+    waiting: BTreeMap<ShardId, oneshot::Sender<Permit>>,
+    /// Until when new requests are gathered.
+    gathers_until: Option<Instant>,
     /// Tasks that wait for reports about permits that were given out.
     used: JoinSet<Option<PermitUse>>,
 }
@@ -51,19 +60,23 @@ pub(crate) struct SpentIdentify {
 /// Something that the leader's loop has to handle.
 #[derive(Debug)]
 pub(crate) enum PermitNews {
-    Asked(QueuedPermit),
+    Asked(Vec<QueuedPermit>),
     Used(Option<PermitUse>),
     /// The node is stopping.
     Over,
 }
 
 impl PermitIssuer {
-    pub(crate) fn new(
-        asks: mpsc::Receiver<QueuedPermit>,
-        spawn_delay: std::time::Duration,
-    ) -> Self {
+    pub(crate) fn new(asks: mpsc::Receiver<QueuedPermit>, spawn_delay: Duration) -> Self {
         let limiter = IdentifyRateLimiter::new(spawn_delay);
-        Self { asks, spawn_delay, limiter, waiting: Vec::new(), used: JoinSet::new() }
+        Self {
+            asks,
+            spawn_delay,
+            limiter,
+            waiting: BTreeMap::new(),
+            gathers_until: None,
+            used: JoinSet::new(),
+        }
     }
 
     /// Begins a term. Forgets this node's measurements from an earlier term, because another leader may have granted
@@ -74,8 +87,20 @@ impl PermitIssuer {
 
     /// The next event for the leader's loop. Cancel safe.
     pub(crate) async fn news(&mut self) -> PermitNews {
+        let asked = async {
+            if let Some(until) = self.gathers_until {
+                sleep_until(until).await;
+            }
+            let mut asks = Vec::new();
+            if self.asks.recv_many(&mut asks, self.asks.max_capacity()).await == 0 {
+                return PermitNews::Over;
+            }
+            let are_many = self.waiting.len() + asks.len() >= GATHERED_FROM_WAITING;
+            self.gathers_until = are_many.then(|| Instant::now() + GATHERED_FOR);
+            PermitNews::Asked(asks)
+        };
         tokio::select! {
-            ask = self.asks.recv() => ask.map_or(PermitNews::Over, PermitNews::Asked),
+            news = asked => news,
             Some(used) = self.used.join_next() => PermitNews::Used(used.ok().flatten()),
         }
     }
@@ -132,7 +157,7 @@ impl PermitIssuer {
                 (Ok(outcome), _) if is_over(&outcome) => {
                     self.limiter.withdraw(*shard);
                     // The shard may be back on the same node under a later epoch. Without its channel, it asks again.
-                    self.waiting.retain(|(waiting, _)| waiting != shard);
+                    self.waiting.remove(shard);
                 }
                 // The ledger has changed in the meantime. The shard continues to wait.
                 (Ok(_), _) => {}
@@ -149,11 +174,10 @@ impl PermitIssuer {
         let (answered, was_answered) = oneshot::channel();
         let expires = asked + PERMIT_LIFETIME;
         let permit = Permit { expires, sent: Some(sent), answered: Some(answered) };
-        if let Some(at) = self.waiting.iter().position(|(waiting, _)| *waiting == shard) {
-            let (_, reply) = self.waiting.swap_remove(at);
-            if reply.send(permit).is_err() {
-                debug!(shard = shard.number().0, "an identify permit arrived too late to be used");
-            }
+        if let Some(reply) = self.waiting.remove(&shard)
+            && reply.send(permit).is_err()
+        {
+            debug!(shard = shard.number().0, "an identify permit arrived too late to be used");
         }
         let spent = move || SpentIdentify { shard, bucket, at: Instant::now() };
         self.used.spawn(async move { was_sent.await.ok().map(|()| PermitUse::Sent(spent())) });
@@ -172,15 +196,14 @@ impl PermitIssuer {
         // No bot waits for a side shard, so it never uses the reserve.
         let started = record.checkpoint().session.0 > 0 && !shard.is_side();
         let purpose = if started { IdentifyPurpose::Recover } else { IdentifyPurpose::Start };
-        self.waiting.retain(|(waiting, _)| *waiting != shard);
-        self.waiting.push((shard, reply));
+        self.waiting.insert(shard, reply);
         self.limiter.ask(WaitingShard { shard, epoch, purpose });
     }
 
     /// Removes the requests of connections that have ended while they waited.
     fn forget_the_gone(&mut self) {
         let limiter = &mut self.limiter;
-        self.waiting.retain(|(shard, reply)| {
+        self.waiting.retain(|shard, reply| {
             let gone = reply.is_closed();
             if gone {
                 limiter.withdraw(*shard);
@@ -208,16 +231,37 @@ mod tests {
         let cluster = Cluster::formed(1, 1).await;
         let raft = cluster.leader().await;
         let Leadership::Leading { term } = *raft.leadership().borrow() else { panic!("it leads") };
-        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, Duration::ZERO);
         let shard = ShardId(0);
         let (reply, mut permit) = oneshot::channel();
-        issuer.waiting.push((shard, reply));
+        issuer.waiting.insert(shard, reply);
         let request =
             WaitingShard { shard, epoch: Epoch::default(), purpose: IdentifyPurpose::Start };
 
         issuer.grant(&Proposer::new(raft, term), &State::default(), &[request]).await.unwrap();
 
         assert_eq!(permit.try_recv().unwrap_err(), oneshot::error::TryRecvError::Closed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ten_thousand_requests_cost_the_leader_few_rounds() {
+        let (queue, asks) = mpsc::channel(1_024);
+        let mut issuer = PermitIssuer::new(asks, Duration::ZERO);
+        tokio::spawn(async move {
+            for shard in (0..10_000).map(ShardId) {
+                queue.send(QueuedPermit { shard, reply: oneshot::channel().0 }).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+
+        let mut rounds = 0;
+        while let PermitNews::Asked(asks) = issuer.news().await {
+            issuer.waiting.extend(asks.into_iter().map(|ask| (ask.shard, ask.reply)));
+            rounds += 1;
+        }
+
+        assert_eq!(issuer.waiting.len(), 10_000);
+        assert!(rounds < 200, "{rounds}");
     }
 
     #[test]
@@ -242,12 +286,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_node_can_use_its_permit_two_seconds_after_a_quick_commit() {
-        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, Duration::ZERO);
         let (reply, permit) = oneshot::channel();
-        issuer.waiting.push((ShardId(0), reply));
+        issuer.waiting.insert(ShardId(0), reply);
 
         issuer.hand_over(Instant::now(), 0, ShardId(0));
-        tokio::time::advance(std::time::Duration::from_secs(2)).await;
+        tokio::time::advance(Duration::from_secs(2)).await;
 
         assert!(permit.await.unwrap().expires > Instant::now());
     }
@@ -255,11 +299,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_permit_outlasts_a_slow_commit_but_never_the_wait_of_the_next_leader() {
         for (commit_ms, is_usable) in [(2_200, true), (4_000, false)] {
-            let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+            let mut issuer = PermitIssuer::new(mpsc::channel(1).1, Duration::ZERO);
             let asked = Instant::now();
             let (reply, permit) = oneshot::channel();
-            issuer.waiting.push((ShardId(0), reply));
-            tokio::time::advance(std::time::Duration::from_millis(commit_ms)).await;
+            issuer.waiting.insert(ShardId(0), reply);
+            tokio::time::advance(Duration::from_millis(commit_ms)).await;
 
             issuer.hand_over(asked, 0, ShardId(0));
 
