@@ -15,6 +15,7 @@
 use std::{
     fmt, io,
     net::Ipv4Addr,
+    os::fd::AsRawFd as _,
     pin::{Pin, pin},
     task::{Context, Poll, ready},
 };
@@ -22,9 +23,10 @@ use std::{
 use bytes::{Buf as _, BytesMut};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use reqwest::Upgraded;
+use rustix::process::{Resource, getrlimit};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
 use tokio_websockets::ServerBuilder;
 use url::Url;
@@ -37,6 +39,13 @@ use super::{
 
 /// The most that is copied at once: one TLS record.
 const CHUNK_BYTES: usize = 16 << 10;
+
+/// Only twilight connects to a bridge's port.
+const PENDING_CONNECTIONS_MAX: u32 = 8;
+
+/// Shards leave one in this many of the process's file descriptors to the rest of the node. Without any, it could neither
+/// save its state nor answer `apolo status`.
+const SPARE_DESCRIPTORS_DIVISOR: u64 = 16;
 
 /// Carries one connection.
 pub(super) enum Bridge {
@@ -71,7 +80,7 @@ impl Bridge {
     /// A bridge to this gateway, and the URL for twilight.
     pub(super) fn to(gateway: &str) -> (Self, String) {
         let path = format!("/{}", Uuid::new_v4().simple());
-        let listening = listen();
+        let listening = listen(getrlimit(Resource::Nofile).current);
         // Without a port, the first poll fails before twilight is polled.
         let port = listening.as_ref().map_or(0, |(_, port)| *port);
         let local = format!("ws://127.0.0.1:{port}{path}");
@@ -149,11 +158,23 @@ impl fmt::Debug for Bridge {
     }
 }
 
-fn listen() -> io::Result<(TcpListener, u16)> {
-    let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    listener.set_nonblocking(true)?;
+/// Opens a port without `SO_REUSEADDR`, which the usual `bind` sets. With it, Linux prefers a quarter of the ephemeral ports,
+/// and searches all of these for each bridge after the first 7,000.
+fn listen(descriptors_max: Option<u64>) -> io::Result<(TcpListener, u16)> {
+    let socket = TcpSocket::new_v4()?;
+    // A new descriptor has the lowest free number, so all below it are in use.
+    let used = u64::from(socket.as_raw_fd().unsigned_abs());
+    if let Some(limit) = descriptors_max
+        && used >= limit - limit / SPARE_DESCRIPTORS_DIVISOR
+    {
+        return Err(io::Error::other(format!(
+            "the node has nearly all of its {limit} files open; raise the limit (LimitNOFILE=, ulimit -n), or add nodes"
+        )));
+    }
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    let listener = socket.listen(PENDING_CONNECTIONS_MAX)?;
     let port = listener.local_addr()?.port();
-    Ok((TcpListener::from_std(listener)?, port))
+    Ok((listener, port))
 }
 
 /// Returns twilight's socket and its query. twilight sends nothing before HELLO, so the handshake swallows no bytes.
@@ -222,5 +243,28 @@ impl Lane {
                 end => return Poll::Ready(end.map(drop)),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::net::sockopt::socket_reuseaddr;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_bridges_port_may_be_any_ephemeral_one() {
+        let (listener, _) = listen(None).unwrap();
+
+        assert!(!socket_reuseaddr(&listener).unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_bridge_leaves_the_last_descriptors_to_the_node_and_says_so() {
+        // The standard streams are open.
+        let refusal = listen(Some(3)).unwrap_err().to_string();
+
+        assert!(refusal.contains("nearly all of its 3 files open; raise the limit"), "{refusal}");
+        assert!(listen(Some(1 << 20)).is_ok());
     }
 }

@@ -175,11 +175,13 @@ impl Connector {
     }
 
     /// Waits until the queue has room for the markers of another connection. Before an IDENTIFY it waits until half of
-    /// the queue is free: a new session whose events don't fit would be lost as well.
+    /// the queue is free: a new session whose events don't fit would be lost as well. Then it waits for the node's
+    /// processor.
     async fn room(&self, attempt: ConnectionAttempt) {
         if attempt == ConnectionAttempt::Identify || !self.core.feed.has_room_for_markers() {
             self.core.feed.intake().low().await;
         }
+        self.core.turn.may_open(self.options.total).await;
     }
 
     /// Runs one connection, from the attempt to its end. Returns `None` if it was told to stop.

@@ -1,4 +1,4 @@
-//! Lets the shards of a node find the end of an outage together.
+//! Lets the shards of a node find the end of an outage together, and keeps thousands of them from connecting at once.
 //!
 //! Each shard backs off by itself, for up to half a minute. Meanwhile the waiting shards take turns to try earlier, so
 //! the node's extra attempts do not grow with its shards. When one gets a HELLO, all others follow.
@@ -6,9 +6,12 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Mutex, watch},
+    sync::{Mutex, Semaphore, watch},
+    task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
+
+use apolo_base::model::ShardTotal;
 
 /// The time between two turns. It is also the least time between two calls to all waiting shards, in case Discord
 /// accepts only some connections.
@@ -17,13 +20,28 @@ const TURN_EVERY: Duration = Duration::from_millis(3_500);
 /// The shards that follow are spread over this time. So all are back within 5 s, handshakes included.
 const FOLLOW_WITHIN: Duration = Duration::from_millis(750);
 
+/// How many shards begin to connect before the runtime's other tasks have had their turn.
+const OPENINGS_AT_ONCE: usize = 4;
+
+/// The handshakes of a bot with this many shards delay nothing, even if all come at once.
+const UNPACED_SHARDS_MAX: u32 = 64;
+
 /// The turns of one node. Its shards have clones.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct ReconnectTurns {
+    /// Has [`OPENINGS_AT_ONCE`] permits.
+    openings: Arc<Semaphore>,
     /// Held by the shard whose turn is next. The lock is fair.
     next: Arc<Mutex<()>>,
     /// When the waiting shards were last called.
     called: watch::Sender<Option<Instant>>,
+}
+
+impl Default for ReconnectTurns {
+    fn default() -> Self {
+        let openings = Arc::new(Semaphore::new(OPENINGS_AT_ONCE));
+        Self { openings, next: Arc::default(), called: watch::Sender::default() }
+    }
 }
 
 /// One shard's part in the turns.
@@ -39,6 +57,20 @@ pub(super) struct OwnTurn {
 impl OwnTurn {
     pub(super) const fn new(turns: Option<ReconnectTurns>) -> Self {
         Self { turns, attempts: 0, follows_outage: false }
+    }
+
+    /// Completes when the shard may open a connection.
+    ///
+    /// The runtime runs its tasks in order. With thousands of handshakes in its queue, every step of an event or of an
+    /// HTTP request would wait for all of them, and the handshakes would time out. This waits only for the processor, never
+    /// for the network, so a slow or silent Discord holds no other shard back.
+    pub(super) async fn may_open(&self, total: ShardTotal) {
+        if let Some(turns) = &self.turns
+            && total.get() > UNPACED_SHARDS_MAX
+        {
+            let _place = turns.openings.acquire().await;
+            yield_now().await;
+        }
     }
 
     pub(super) const fn count_attempt(&mut self) {

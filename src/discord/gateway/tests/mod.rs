@@ -3,6 +3,7 @@
 mod bridge;
 mod commands;
 mod heartbeats;
+mod pacing;
 mod pauses;
 mod readings;
 mod silence;
