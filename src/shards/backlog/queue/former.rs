@@ -123,7 +123,7 @@ impl FormerProcess {
         queues: &mut Queues,
         now: Instant,
     ) {
-        self.reader.credit += i64::from(acknowledgement.credit);
+        self.reader.return_credit(acknowledgement);
         for single in &acknowledgement.singles {
             if let Some(queue) = self.lent.remove(single).and_then(|index| queues.get_mut(&index)) {
                 queue.acknowledge(&Acknowledgement {

@@ -6,7 +6,7 @@
 use super::{DropReason, EventQueue};
 use crate::backlog::{
     Needs, Subscribe, SubscribeRefusal,
-    entry::{Entry, Stage},
+    entry::{Entry, EntryKind, Stage},
 };
 use apolo_base::model::{Checkpoint, Epoch, Sequence};
 
@@ -136,6 +136,9 @@ impl EventQueue {
     pub(in crate::backlog) fn take_back_lent(&mut self, at: usize) {
         if self.without_repeats.is_some() {
             self.discard(at, DropReason::Repeat);
+        } else if self.entries[at].kind == EntryKind::Interaction {
+            // The old process may have run its handler.
+            self.discard(at, DropReason::Interaction);
         } else {
             self.entries[at].stage = Stage::Waiting;
             self.entries[at].may_be_held = false;

@@ -5,7 +5,7 @@
 //!
 //! In a deploy, the new process needs time to load its guilds, and the bot would be silent meanwhile. So the old process
 //! assists as the **predecessor**: the queue lends it the events that change no guild. A lent event stays in the queue
-//! until it is acknowledged, and is taken back if the predecessor ends first.
+//! until it is acknowledged, and is taken back if the predecessor ends first. An interaction is dropped then.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -94,6 +94,11 @@ impl Reader {
     pub(in crate::backlog) fn send(&mut self, event: WaitingEvent) {
         self.credit -= i64::from(event.bytes());
         (self.sink)(Delivery::Event(event));
+    }
+
+    /// Takes the credit of an acknowledgement. It never exceeds the window, so a closed window stays closed.
+    pub(super) fn return_credit(&mut self, acknowledgement: &Acknowledgement) {
+        self.credit = self.window.min(self.credit + i64::from(acknowledgement.credit));
     }
 }
 
@@ -249,15 +254,14 @@ impl EventQueue {
         } else {
             self.acknowledge(acknowledgement);
         }
-        let credit = i64::from(acknowledgement.credit);
         if let Some(reader) = self.reader.as_mut().filter(|reader| reader.id == id) {
-            reader.credit += credit;
+            reader.return_credit(acknowledgement);
             self.written = acknowledgement.written;
             self.heard = now;
         } else if let Some(predecessor) =
             self.predecessor.as_mut().filter(|predecessor| predecessor.reader.id == id)
         {
-            predecessor.reader.credit += credit;
+            predecessor.reader.return_credit(acknowledgement);
             predecessor.heard = now;
         }
         self.send(now);

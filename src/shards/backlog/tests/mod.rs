@@ -269,6 +269,41 @@ fn a_process_that_gets_its_guilds_after_a_stopping_shard_has_settled_gets_no_eve
 }
 
 #[test]
+fn an_acknowledgement_after_a_stopping_shard_has_settled_lets_no_event_go() {
+    for is_predecessor in [false, true] {
+        let mut rig = Rig::new();
+        let process = if is_predecessor { rig.predecessor(0) } else { rig.start(0, 5) };
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+        rig.backlog.stop();
+        assert!(rig.backlog.settle(rig.now + Duration::from_secs(3)));
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+        let late = Acknowledgement { credit: 1_000, ..Acknowledgement::default() };
+        rig.backlog.acknowledge((process.bot_shard, process.id), &late, rig.now);
+
+        assert_eq!(process.got(), [1]);
+    }
+}
+
+#[test]
+fn an_interaction_that_was_lent_to_an_old_process_goes_to_no_new_one_of_any_total() {
+    for (total, index) in [(2, 0), (3, 2)] {
+        let mut rig = Rig::new();
+        let old = rig.predecessor(0);
+        rig.push("INTERACTION_CREATE", GUILDS[0], 1);
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+        rig.total = total;
+        let new = rig.start(index, 6);
+
+        rig.backlog.queue(new.bot_shard).unwrap().leave(old.id, rig.now);
+        rig.backlog.end_former(|_| true, rig.now);
+
+        assert_eq!((old.got(), new.got()), (vec![1, 2], vec![2]));
+        assert_eq!(rig.dropped(), [(DropReason::Interaction, 1)]);
+    }
+}
+
+#[test]
 fn an_interaction_goes_to_one_process_at_most() {
     let mut rig = Rig::new();
     let old = rig.start(0, 5);
