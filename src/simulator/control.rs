@@ -49,6 +49,8 @@ POST   /simulator/say        the same for scripts; it returns the bot's "answers
                              {"custom_id":"form","fields":{"text":"hi"}}         submit a modal
                              Optional: "channel_id", "message_id", "wait_ms" for the first answer (5000),
                              and "quiet_ms" for each further one (300).
+POST   /simulator/chat/dismiss/ID
+                             dismiss a private message; the bot can still edit it, but its user sees nothing
 GET    /simulator/truth      everything that happened, and every rule that a client broke
 GET    /simulator/faults     the active faults
 POST   /simulator/faults     cause a fault, for example:

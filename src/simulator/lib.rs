@@ -240,6 +240,13 @@ impl Simulator {
         rest::seen(&self.core, interaction)
     }
 
+    /// Lets its user dismiss the private message with this id. The bot can still edit it, but [`Self::seen`] and the chat
+    /// no longer show it. Returns whether there is such a message.
+    #[must_use]
+    pub fn dismiss(&self, message: u64) -> bool {
+        rest::dismiss(&self.core, message)
+    }
+
     /// Lets a user forward a message in a guild. Users never do that by themselves, because Eris can't read it.
     ///
     /// # Errors

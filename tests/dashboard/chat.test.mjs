@@ -223,6 +223,8 @@ for (const nodes of [1, 3]) {
     await chat.look('note');
     await chat.sees('2 × Margherita');
     await chat.sees('Done.');
+    await chat.press('dismiss');
+    await chat.until(async () => !(await chat.texts('.from-bot .body')).includes('Done.'));
     await chat.press('Confirm');
     await chat.sees('Confirmed 2');
   });

@@ -19,7 +19,7 @@ use super::{room::Room, say::say};
 use crate::{
     core::SimulatorCore,
     http::error,
-    rest::{Core, offer},
+    rest::{self, Core, offer},
     world::elements,
 };
 
@@ -54,6 +54,7 @@ pub(crate) fn router(core: &Arc<SimulatorCore>) -> Router<Arc<SimulatorCore>> {
         .route("/chat/{file}", get(async |Path(name): Path<String>| file(&name)))
         .route("/chat/state", get(state))
         .route("/chat/buttons/{button}", post(press))
+        .route("/chat/dismiss/{message}", post(dismiss))
         .route("/say", post(say))
         .route_layer(from_fn_with_state(core.clone(), refuse_other_sites))
 }
@@ -124,4 +125,11 @@ async fn press(State(core): Core, Path(button): Path<String>, headers: HeaderMap
     }
     core.chat.0.send_modify(|transcript| _ = transcript.pressed.insert(button));
     StatusCode::NO_CONTENT.into_response()
+}
+
+async fn dismiss(State(core): Core, Path(message): Path<u64>) -> Response {
+    if rest::dismiss(&core, message) {
+        return StatusCode::NO_CONTENT.into_response();
+    }
+    error(StatusCode::NOT_FOUND, 0, "no private message has this id")
 }

@@ -60,6 +60,8 @@ pub(crate) enum EntryKind {
     Message,
     Edit,
     Delete,
+    /// The user has dismissed a private message.
+    Dismissed,
     Reaction,
     /// The bot may edit the component's message later.
     Deferred,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::limits::{RestAttempt, RestLimits, RestRules, Ruling};
 use crate::{
     core::{SimulatorCore, lock},
-    world::bot_id,
+    world::{bot_id, place_of_token},
 };
 use apolo_base::model::UnixMillis;
 
@@ -114,8 +114,8 @@ pub(crate) async fn limit(
 fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Ruling {
     let path = request.uri().path();
     let now = Instant::now();
-    let is_interaction = path.starts_with("/interactions/")
-        || path.starts_with(&format!("/webhooks/{}/", bot_id(core.options.seed)));
+    let below_webhook = path.strip_prefix(&format!("/webhooks/{}/", bot_id(core.options.seed)));
+    let is_interaction = path.starts_with("/interactions/") || below_webhook.is_some();
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
     let base = request.extensions().get::<NestedPath>();
     let attempt = RestAttempt {
@@ -129,9 +129,14 @@ fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Rul
     if !is_named && gate.limits().is_some_and(|limits| limits.needs_user_agent) {
         return Ruling::blocked();
     }
-    let rules =
-        gate.rules.as_mut().filter(|rules| !is_interaction || rules.is_banned(address, now));
-    rules.map_or_else(Ruling::default, |rules| rules.judge(attempt, (address, has_token), now))
+    let Some(rules) = gate.rules.as_mut() else { return Ruling::default() };
+    if !is_interaction || rules.is_banned(address, now) {
+        return rules.judge(attempt, (address, has_token), now);
+    }
+    match below_webhook.and_then(place_of_token) {
+        Some((channel, _)) if attempt.method == "POST" => rules.judge_follow_up(channel, now),
+        _ => Ruling::default(),
+    }
 }
 
 fn refuse(status: StatusCode, body: String) -> Response {

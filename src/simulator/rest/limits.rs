@@ -27,6 +27,9 @@ const ANONYMOUS_LIMIT: u32 = 50;
 /// How many reactions can be added in a channel until its bucket is reset. No header shows this limit.
 const HIDDEN_LIMIT: u32 = 2;
 
+/// The windows of the two limits on the follow-ups in a channel, in milliseconds.
+const FOLLOW_UP_WINDOWS_MS: [u32; 2] = [2_000, 60_000];
+
 /// From this many buckets on, those that have been reset are forgotten.
 const BUCKETS_KEPT: usize = 10_000;
 
@@ -36,7 +39,8 @@ const BAN_PAGE: &str = "<!DOCTYPE html><title>Access denied</title><h1>Error 101
 /// The rate limits of the simulator's REST API. The defaults are those of a small bot.
 ///
 /// Each route has a bucket for each channel, guild or webhook. Adding and removing reactions share one, and adding them
-/// also has a hidden limit. `/gateway` and `/users/@me` have none.
+/// also has a hidden limit. `/gateway` and `/users/@me` have none. Of the calls for an interaction, only follow-ups are
+/// limited.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -71,6 +75,8 @@ pub struct RestLimits {
     pub is_always_in_seconds: bool,
     /// Further limits. The first one that fits a request applies.
     pub hidden: Vec<HiddenLimit>,
+    /// How many follow-ups a channel takes in 2 s, and in a minute. More get a 429 with the scope `shared`.
+    pub follow_ups: [u32; 2],
 }
 
 #[cfg(feature = "testing")]
@@ -102,6 +108,7 @@ impl Default for RestLimits {
             is_refilling: false,
             is_always_in_seconds: false,
             hidden: Vec::new(),
+            follow_ups: [5, 30],
         }
     }
 }
@@ -222,7 +229,23 @@ impl RestRules {
         ruling
     }
 
-    /// Whether an address is banned. The ban also covers interactions, which have no other limit.
+    /// Counts a follow-up. Discord reportedly gives it the limits of its channel's webhooks, which no header announces.
+    pub(super) fn judge_follow_up(&mut self, channel: u64, now: Instant) -> Ruling {
+        let mut ruling = Ruling::default();
+        for (size, window_ms) in self.limits.follow_ups.into_iter().zip(FOLLOW_UP_WINDOWS_MS) {
+            let name = format!("follow-ups in {window_ms} ms");
+            let resource = channel.to_string();
+            let allowance = Allowance { name, resource, size, window_ms };
+            if let Some(wait) = self.use_hidden(Some(allowance), now) {
+                ruling.set("via", "1.1 google");
+                ruling.limit("shared", wait);
+                break;
+            }
+        }
+        ruling
+    }
+
+    /// Whether an address is banned. The ban also covers interactions.
     pub(super) fn is_banned(&self, address: IpAddr, now: Instant) -> bool {
         self.bans.get(&address).is_some_and(|until| *until > now)
     }
@@ -453,6 +476,22 @@ mod tests {
         });
 
         assert_eq!(answers.join(",").replace('"', ""), "200 4,200 3,429 2,200 1,200 0,429 0");
+    }
+
+    #[test]
+    fn a_channel_takes_five_follow_ups_in_two_seconds_and_thirty_in_a_minute() {
+        let mut rules = RestRules::new(RestLimits::default());
+        let start = Instant::now();
+        let mut taken = |channel: u64, second: u32| {
+            let rulings = [(); 8].map(|()| rules.judge_follow_up(channel, start + second * SECOND));
+            assert_eq!(rulings[7].headers["x-ratelimit-scope"], "shared");
+            rulings.iter().filter(|ruling| status(ruling) == 200).count()
+        };
+
+        let in_one = [0, 1, 2, 4, 6, 8, 10, 12, 58, 60].map(|second| taken(1, second));
+
+        assert_eq!(in_one, [5, 0, 5, 5, 5, 5, 5, 0, 0, 5]);
+        assert_eq!(taken(2, 60), 5);
     }
 
     #[test]

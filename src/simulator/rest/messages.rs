@@ -1,6 +1,6 @@
 //! Sends, reads, edits and deletes messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use axum::{
@@ -45,6 +45,8 @@ pub(crate) struct Messages {
     queues: [VecDeque<(u64, Option<String>)>; 2],
     /// The first answer to each interaction, by its token.
     originals: BTreeMap<String, u64>,
+    /// The private messages that their users have dismissed. The bot can't tell, so its calls for them still succeed.
+    dismissed: BTreeSet<u64>,
 }
 
 impl Messages {
@@ -59,6 +61,7 @@ impl Messages {
             && let Some((id, token)) = queue.pop_front()
         {
             self.by_id.remove(&id);
+            self.dismissed.remove(&id);
             self.originals.remove(&token.unwrap_or_default());
         }
     }
@@ -67,13 +70,15 @@ impl Messages {
         self.by_id.get(&id).map(|(message, _)| message.clone())
     }
 
-    /// The chat's messages, the newest first.
+    /// The same, unless its user has dismissed it.
+    pub(super) fn find_shown(&self, id: u64) -> Option<Value> {
+        if self.dismissed.contains(&id) { None } else { self.find(id) }
+    }
+
+    /// The messages that the chat shows, the newest first.
     pub(crate) fn in_chat(&self) -> impl Iterator<Item = &Value> {
-        self.by_id
-            .values()
-            .rev()
-            .filter(|(_, place)| place.is_in_chat())
-            .map(|(message, _)| message)
+        let shown = self.by_id.iter().rev().filter(|(id, _)| !self.dismissed.contains(id));
+        shown.filter(|(_, (_, place))| place.is_in_chat()).map(|(_, (message, _))| message)
     }
 
     pub(super) fn original(&self, token: &str) -> Option<u64> {
@@ -238,8 +243,9 @@ pub(super) fn edit(
     }
     let message = message.clone();
     let place = *place;
+    let is_shown = place.is_in_chat() && !messages.dismissed.contains(&id);
     drop(messages);
-    if place.is_in_chat() {
+    if is_shown {
         core.chat.answer(EntryKind::Edit, message.clone(), token);
     }
     announce(core, place, [EventKind::MessageUpdate, EventKind::DirectMessageUpdate], &message);
@@ -284,6 +290,19 @@ fn forget(core: &SimulatorCore, id: u64) -> Option<Value> {
         core.chat.answer(EntryKind::Delete, json!({ "id": message["id"] }), None);
     }
     Some(message)
+}
+
+/// Takes a private message from its user's sight for good. Returns whether there is such a message.
+pub(crate) fn dismiss(core: &SimulatorCore, id: u64) -> bool {
+    let mut messages = lock(&core.rest.messages);
+    let private = messages.by_id.get(&id).filter(|(message, _)| flags(message) & EPHEMERAL != 0);
+    let Some(&(_, place)) = private else { return false };
+    messages.dismissed.insert(id);
+    drop(messages);
+    if place.is_in_chat() {
+        core.chat.answer(EntryKind::Dismissed, json!({ "id": id.to_string() }), None);
+    }
+    true
 }
 
 async fn open_direct(sent: Sent) -> Response {

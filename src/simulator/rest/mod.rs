@@ -53,7 +53,7 @@ pub(super) use guilds::direct;
 pub use hidden::{HiddenLimit, LimitSign};
 pub use limits::RestLimits;
 pub use limits::{RestAttempt, RestRules};
-pub(super) use messages::announce;
+pub(super) use messages::{announce, dismiss};
 pub(super) use uses::{interact, seen};
 
 /// The state of the REST API.

@@ -145,5 +145,5 @@ pub(crate) fn seen(core: &SimulatorCore, id: u64) -> Option<Vec<Value>> {
         .messages
         .clone();
     let messages = lock(&core.rest.messages);
-    Some(ids.into_iter().filter_map(|id| messages.find(id)).collect())
+    Some(ids.into_iter().filter_map(|id| messages.find_shown(id)).collect())
 }

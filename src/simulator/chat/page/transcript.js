@@ -1,7 +1,7 @@
 // The list of messages, interactions and notes.
 
 import { component, embed, openModal } from "./components.js";
-import { asJson, byId, guild, make, orJson, ownTurns } from "./shared.js";
+import { asJson, byId, guild, make, orJson, ownTurns, post } from "./shared.js";
 import { nameOf, prose } from "./text.js";
 
 // Discord refuses a later first answer to an interaction.
@@ -61,6 +61,7 @@ function add(entry) {
     setTimeout(() => rows.get(turn)?.answer || update(turn, { isOverdue: true }), ANSWER_WITHIN_MS);
   } else if (kind === "edit") update(data.id, data.edited_timestamp ? { data, edit: entry } : { data, after_ms: entry.after_ms });
   else if (kind === "delete") update(data.id, { isDeleted: true });
+  else if (kind === "dismissed") update(data.id, { isDeleted: true, isDismissed: true });
   else if (kind === "reaction") update(data.id, { reactions: new Set(rows.get(data.id)?.reactions).add(data.emoji) });
   else if (kind !== "deferred" && kind !== "choices") append(entry.revision, entry);
   if (kind === "modal") lastModal = entry;
@@ -84,7 +85,7 @@ const draw = (row) => orJson(row.data, () => {
   const { kind, data } = row;
   if (kind === "note") return note(row, data.state, data.text);
   if (kind === "moderation") return note(row, "starting", `the bot ${DEEDS[data.event]}${data.name}`);
-  if (kind === "used" && isShownByEdit(row)) return make("div", { hidden: true });
+  if (row.isDismissed || (kind === "used" && isShownByEdit(row))) return make("div", { hidden: true });
   if (kind === "used") return speech(row, false, verdict(row), make("p", {}, deed(data)));
   if (kind === "other") return speech(row, true, timing(row), asJson(data));
   if (kind !== "modal") return message(row);
@@ -126,6 +127,7 @@ function message(row) {
     author.bot && timing(row),
     row.edit && (timing(row.edit, "edited ") || make("span", {}, "edited")),
     flags & EPHEMERAL && make("span", {}, "only you see this"),
+    flags & EPHEMERAL && !row.isDeleted && make("button.mention", { onclick: () => post(`chat/dismiss/${id}`) }, "dismiss"),
     row.isDeleted && chip("down", "deleted"),
   ];
   return speech(row, author.bot, marks,
