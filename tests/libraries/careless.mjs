@@ -2,6 +2,7 @@
 // - `slow`: it answers after 1.2 s.
 // - `refused`: Discord refuses every fifth answer to a held command.
 // - `proxy`: its REST requests bypass the node, as through a proxy of its own.
+// - `roles`: a new role crashes it.
 // The command `fatal` always crashes it, and it never answers `ignored`.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Events, GatewayIntentBits } from "discord.js";
@@ -23,6 +24,9 @@ const client = new Client({ intents: [GatewayIntentBits.Guilds], rest });
 let held = 0;
 client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
 client.on(Events.ClientReady, () => console.log(`shard-${SHARD_ID} ${process.pid}`));
+client.on(Events.GuildRoleCreate, () => {
+  if (HABIT === "roles") throw new Error("this event is fatal");
+});
 client.on(Events.InteractionCreate, async (it) => {
   console.log(`began ${it.id}`);
   if (it.commandName === "fatal") throw new Error("this command is fatal");

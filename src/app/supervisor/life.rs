@@ -233,11 +233,11 @@ impl EndsInARow {
         self.all = self.all.saturating_add(1);
         match life {
             Some(life) if life.is_excused => {}
-            Some(life) if life.has_waiting_command && self.on_waiting < ENDS_ON_WAITING_MAX => {
-                self.on_waiting += 1;
-            }
             Some(life) if life.has_repeated_event && self.on_repeats < ENDS_ON_REPEATS_MAX => {
                 self.on_repeats += 1;
+            }
+            Some(life) if life.has_waiting_command && self.on_waiting < ENDS_ON_WAITING_MAX => {
+                self.on_waiting += 1;
             }
             _ => self.own = self.own.saturating_add(1),
         }
@@ -391,6 +391,21 @@ mod tests {
         });
 
         assert_eq!(own, [0, 0, 1]);
+    }
+
+    #[test]
+    fn an_end_that_a_repeated_event_explains_uses_no_excuse_of_waiting_commands() {
+        let mut ends = EndsInARow::default();
+
+        for has_repeated_event in [true, true, false, false] {
+            let mut life = life(false);
+            let seen =
+                ProcessObservation { has_repeated_event, has_waiting_command: true, ..WORKS };
+            live(&mut life, 1, seen);
+            ends.count(Some(&life));
+        }
+
+        assert_eq!(ends.own, 0);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Bots that waiting commands could crash again and again (`tests/libraries/careless.*`). Each is killed once.
 
+use apolo::simulator::world::EventKind;
 use harness::until;
 
 use super::*;
@@ -205,4 +206,20 @@ async fn one_fatal_held_command_spares_those_that_were_not_written_with_it() {
     let are_answered = async || bot.sent[4..].iter().all(|id| bot.showing("hello").contains(id));
     until("the others are answered", are_answered).await;
     assert_eq!((bot.crashes(), bot.showing(RETRY)), (1, vec![]), "{}", bot.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn an_event_that_crashes_the_bot_three_times_stops_no_held_command() {
+    let settings = ["--hold-commands=2min", "--repeats=on"];
+    let Some(mut bot) = CarelessBot::killed(("careless.mjs", "roles"), 1, &settings).await else {
+        return;
+    };
+    until("the node misses the bot", async || bot.log().contains("has broken")).await;
+
+    bot.nodes.discord.happen(bot.nodes.guilds()[0], EventKind::RoleCreate).expect("a guild");
+
+    bot.recovers_after(3).await;
+    assert!(!bot.log().contains("crashed again after commands"), "{}", bot.log());
+    assert!(bot.showing(RETRY).is_empty(), "{}", bot.log());
 }

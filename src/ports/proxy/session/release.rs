@@ -121,6 +121,7 @@ impl BotSession<'_, '_> {
         }
         if end == BotDisconnect::Gone && self.progress.journal().has_open(0, self.last_repeat) {
             self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
+            self.gateway.supervised.note_break_on_repeats(self.waiting.scope, Instant::now());
         }
         if end == BotDisconnect::Gone && !self.connection.socket.has_close_frame {
             self.role().inspect(|role| role.note_crash());

@@ -20,7 +20,7 @@ const WORKS_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct SessionWaiting {
     /// The bot shard for which its crash counts. `None` stands for the whole bot.
-    scope: Option<BotShard>,
+    pub(super) scope: Option<BotShard>,
     /// When the process has last got a waiting command.
     got_at: Option<Instant>,
     /// Set while the process's REST requests bypass this node.

@@ -4,6 +4,8 @@
 //! wait during the restart, so the next process would crash too. After one such crash, processes get only held commands.
 //! After a second crash in a row, they get no waiting command at all. `WaitingCrashes` decides, and is pure.
 //!
+//! Under `--repeats on`, a fatal event crashes two more processes, which get waiting commands too. These crashes do not count.
+//!
 //! Each bot shard has its own count, so that its crashes take nothing from the others. But a start of the whole bot may
 //! have all bot shards in one process, so these share a count. The **scope** of a count is its bot shard, or `None`.
 
@@ -22,6 +24,13 @@ const CRASHES_WITHIN: Duration = Duration::from_secs(10);
 /// How long all waiting commands are withheld after a second crash. Each new attempt may cost two crashes, so this is
 /// long.
 const ALL_WITHHELD_FOR: Duration = Duration::from_hours(1);
+
+/// How many crashes in a row repeated events can explain. A fatal event is skipped after its second repeat. A busy bot has
+/// repeated events after every crash, so without this bound, commands could crash it again and again.
+const EXCUSED_CRASHES_MAX: u32 = 2;
+
+/// The connections of a process that crashes break within this time.
+const BREAK_WITHIN: Duration = Duration::from_secs(1);
 
 /// Which waiting commands a process does not get.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -56,11 +65,15 @@ pub(in crate::proxy) struct Exposure {
 #[derive(Debug, Default)]
 struct WaitingCrashes {
     withheld: Option<WithheldCommands>,
-    /// When the last crash was counted. The end of an older connection does not count again: that connection belongs to
-    /// the same process, or got its commands before the rule applied.
+    /// When the last crash was counted or excused. The end of an older connection does not count again: that connection
+    /// belongs to the same process, or got its commands before the rule applied.
     counted_at: Option<Instant>,
     /// When a process was last ended on purpose. No command before that has caused a crash.
     ended_at: Option<Instant>,
+    /// When a connection last broke with repeated events that were not handled.
+    broke_on_repeats_at: Option<Instant>,
+    /// How many crashes such events have explained since one was counted, or a process has worked.
+    excused: u32,
 }
 
 impl WaitingCrashes {
@@ -79,14 +92,23 @@ impl WaitingCrashes {
         if !self.explains(got.at, end) || !self.is_later(got.connected_at) {
             return None;
         }
-        let next = self.withheld(now).map_or(WithheldCommands::Unheld, |_| WithheldCommands::All);
-        self.withheld = Some(next);
+        self.withheld = self.withheld(now);
         self.counted_at = Some(now);
+        let had_repeats =
+            self.broke_on_repeats_at.is_some_and(|at| at.max(end) - at.min(end) <= BREAK_WITHIN);
+        if had_repeats && self.excused < EXCUSED_CRASHES_MAX {
+            self.excused += 1;
+            return None;
+        }
+        self.excused = 0;
+        self.withheld =
+            Some(self.withheld.map_or(WithheldCommands::Unheld, |_| WithheldCommands::All));
         self.withheld
     }
 
     fn note_work(&mut self, connected_at: Instant) {
         if self.is_later(connected_at) {
+            self.excused = 0;
             self.withheld.take_if(|withheld| *withheld == WithheldCommands::Unheld);
         }
     }
@@ -167,6 +189,13 @@ impl SupervisedConnections {
         }
     }
 
+    /// A connection has broken with repeated events that were not handled. Another connection of its process may have
+    /// had the waiting commands.
+    pub(in crate::proxy) fn note_break_on_repeats(&self, scope: Option<BotShard>, now: Instant) {
+        let mut crashes = self.waiting.crashes.lock().unpoisoned();
+        crashes.entry(scope).or_default().broke_on_repeats_at = Some(now);
+    }
+
     /// Takes a connection that has broken at `end`, and was not resumed. Returns the new rule, if that counts.
     pub(in crate::proxy) fn count_crash(
         &self,
@@ -242,6 +271,13 @@ mod tests {
             self.crashes.count(process, self.now, self.now)
         }
 
+        /// The same as `crash` for a new process that has repeated events.
+        fn crash_on_repeats(&mut self) -> Option<WithheldCommands> {
+            let process = self.connect();
+            self.crashes.broke_on_repeats_at = Some(self.now + SECOND);
+            self.crash(process, SECOND)
+        }
+
         fn withheld_after(&self, time: Duration) -> Option<WithheldCommands> {
             self.crashes.withheld(self.now + time)
         }
@@ -263,6 +299,48 @@ mod tests {
         });
 
         assert_eq!(counted, [Some(Unheld), None]);
+    }
+
+    #[test]
+    fn the_repeats_of_a_fatal_event_do_not_count_against_commands() {
+        for (earlier, withheld) in [(0, None), (1, Some(Unheld))] {
+            let mut rig = Rig::after_crashes(earlier);
+
+            let counted = [rig.crash_on_repeats(), rig.crash_on_repeats()];
+
+            assert_eq!((counted, rig.withheld_after(SECOND)), ([None; 2], withheld));
+        }
+    }
+
+    #[test]
+    fn commands_that_crash_a_bot_with_repeated_events_are_withheld_in_the_end() {
+        let mut rig = Rig::after_crashes(0);
+
+        let counted = [(); 6].map(|()| rig.crash_on_repeats());
+
+        assert_eq!(counted, [None, None, Some(Unheld), None, None, Some(All)]);
+    }
+
+    #[test]
+    fn repeated_events_excuse_all_connections_of_their_process_and_no_later_one() {
+        let mut rig = Rig::after_crashes(0);
+        let sibling = rig.connect();
+        rig.crash_on_repeats();
+        assert_eq!((rig.crash(sibling, Duration::ZERO), rig.crashes.excused), (None, 1));
+
+        let later = rig.connect();
+
+        assert_eq!(rig.crash(later, SECOND), Some(Unheld));
+    }
+
+    #[test]
+    fn an_excused_crash_does_not_renew_a_rule_that_is_over() {
+        let mut rig = Rig::after_crashes(2);
+        rig.now += ALL_WITHHELD_FOR;
+
+        rig.crash_on_repeats();
+
+        assert_eq!(rig.withheld_after(SECOND), None);
     }
 
     #[test]
