@@ -16,17 +16,19 @@ use tokio_util::sync::CancellationToken;
 use super::{
     HeldCommands, HoldOutcome, UPLOAD_BYTES_MAX,
     body::{self, Upload},
-    interaction::{HeldInteraction, note_of},
+    interaction::{HeldInteraction, Interaction, note_of},
     json::{read_object, write_value},
+    limits::{HELD_BACK_MAX, is_shared_limit, repeat},
     notes::webhook,
     translate::{
-        ApiError, BotCall, MESSAGE_LATER, MessageName, Record, UNKNOWN_WEBHOOK, UPDATE_LATER,
+        ApiError, BotCall, Cleanup, MESSAGE_LATER, MessageName, Record, Translation,
+        UNKNOWN_WEBHOOK, UPDATE_LATER,
     },
 };
 use apolo_base::config::Note;
 use apolo_base::model::Unpoisoned as _;
 
-/// After this time without an answer, the note says that the command may have run.
+/// After this time without an answer, or with only a deferral, the note says that the command may have run.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long after its last call a handler may still edit the clicked message, which it can also do without the token.
@@ -59,7 +61,7 @@ pub(super) struct SharedRecord {
 
 struct AnswerProgress {
     record: Record,
-    /// Whether a callback has failed in a way that leaves open what Discord has done.
+    /// Whether an edit of the note has failed in a way that leaves open what Discord has done.
     is_in_doubt: bool,
     is_counted: bool,
     /// When the handler counts as finished, unless it calls again.
@@ -133,16 +135,21 @@ impl HeldCommands {
     }
 
     async fn report_silence(&self, shared: Arc<SharedRecord>) {
-        let mut progress = shared.progress.lock().await;
-        if std::mem::replace(&mut progress.is_counted, true) {
-            return;
+        if !std::mem::replace(&mut shared.progress.lock().await.is_counted, true) {
+            self.count(HoldOutcome::Unanswered);
         }
-        self.count(HoldOutcome::Unanswered);
+        repeat(|| self.tell_silence(&shared)).await;
+    }
+
+    /// Keeps the record locked, so that this edit can't overwrite a late answer.
+    async fn tell_silence(&self, shared: &SharedRecord) -> Response<Bytes> {
+        let progress = shared.progress.lock().await;
         // In doubt, the note may be the answer by now.
-        if !progress.is_in_doubt {
-            let held = &progress.record.held;
-            self.edit(&held.interaction, held.note, Note::Unanswered).await;
+        if progress.is_in_doubt || !progress.record.is_note_open() {
+            return Response::default();
         }
+        let held = &progress.record.held;
+        self.edit_once(&held.interaction, held.note, Note::Unanswered).await
     }
 
     async fn try_answer(
@@ -193,32 +200,30 @@ impl HeldCommands {
         let record = &mut progress.record;
         let kind = json["type"].as_u64().unwrap_or_default();
         let interaction = record.held.interaction.clone();
-        let send = |method: &Method, name: Option<MessageName>, json: &Value, files: &[Upload]| {
-            let path = match name {
-                None => format!("{}?wait=true", webhook(&interaction)),
-                Some(MessageName::Original) => {
-                    format!("{}/messages/@original", webhook(&interaction))
-                }
-                Some(MessageName::Id(id)) => format!("{}/messages/{id}", webhook(&interaction)),
-            };
-            (self.0.discord)(body::request(method.clone(), &path, json, files))
-        };
         // 1. Send what the call becomes.
         if let Some(id) = record.endangered_by(&call, &json) {
-            let reading = send(&Method::GET, Some(MessageName::Id(id)), &Value::Null, &[]);
-            let answer = reading.await;
+            let path = message_path(&interaction, MessageName::Id(id));
+            let reading = body::request(Method::GET, &path, &Value::Null, &[]);
+            let answer = (self.0.discord)(reading).await;
             record.inspect(id, &json_of(answer.body()));
         }
-        let translation = record.translate(&call, json, &self.0.notes)?;
-        let files = if translation.has_files { files } else { Vec::new() };
-        let mut answer = Response::new(Bytes::new());
-        if let Some((method, name, json)) = &translation.request {
-            answer = send(method, *name, json, &files).await;
+        let mut translation = record.translate(&call, json, &self.0.notes)?;
+        let mut answer = self.send(&interaction, &translation, &files).await;
+        if is_shared_limit(&answer)
+            && let Some(instead) = translation.instead.take()
+        {
+            let edited = self.send(&interaction, &instead, &files).await;
+            // If the note is gone, the 429 lets the bot's library try again.
+            if edited.status() != StatusCode::NOT_FOUND {
+                answer = edited;
+                translation = *instead;
+            }
         }
         if call == BotCall::Callback {
             remove_rate_limits(answer.headers_mut());
-            progress.is_in_doubt |= answer.status().is_server_error();
         }
+        let names_note = translation.message() == Some(MessageName::Id(record.held.note));
+        progress.is_in_doubt |= names_note && answer.status().is_server_error();
         if !answer.status().is_success() {
             return Ok(answer);
         }
@@ -227,17 +232,8 @@ impl HeldCommands {
         progress.finished_at =
             Some(Instant::now() + if defers { DEFERRED_EDITS_WITHIN } else { EDITS_WITHIN });
         let mut message = json_of(answer.body());
-        let is_public = record.public_placeholder().is_some();
-        if let Some(left_over) = record.succeeded(&translation, &mut message) {
-            let this = self.clone();
-            let interaction = interaction.clone();
-            self.0.tasks.spawn(async move {
-                if is_public {
-                    this.delete(&interaction, left_over).await;
-                } else {
-                    this.edit(&interaction, left_over, Note::Done).await;
-                }
-            });
+        for cleanup in record.succeeded(&translation, &mut message) {
+            self.0.tasks.spawn(self.clone().clean_up(interaction.clone(), cleanup));
         }
         if record.is_answered() && !std::mem::replace(&mut progress.is_counted, true) {
             self.count(HoldOutcome::Answered);
@@ -248,6 +244,40 @@ impl HeldCommands {
         }
         let status = if message.is_null() { StatusCode::NO_CONTENT } else { StatusCode::OK };
         Ok(reply(status, answer.into_parts().0.headers, &message))
+    }
+
+    /// Sends the request of a translation, if it has one.
+    async fn send(
+        &self,
+        interaction: &Interaction,
+        translation: &Translation,
+        files: &[Upload],
+    ) -> Response<Bytes> {
+        let Some((method, name, json)) = &translation.request else { return Response::default() };
+        let files = if translation.has_files { files } else { &[] };
+        let send = |path: &str| (self.0.discord)(body::request(method.clone(), path, json, files));
+        if let Some(name) = name {
+            return send(&message_path(interaction, *name)).await;
+        }
+        // Discord does not limit callbacks, so the bot should not see a 429 that a short wait avoids.
+        let path = format!("{}?wait=true", webhook(interaction));
+        let now = Instant::now();
+        let limit = self.0.channels.of(interaction.channel, now);
+        limit.send(now + HELD_BACK_MAX, || send(&path)).await
+    }
+
+    async fn clean_up(self, interaction: Interaction, cleanup: Cleanup) {
+        match cleanup {
+            Cleanup::Edit(message, note) => self.edit(&interaction, message, note).await,
+            Cleanup::Delete(message) => self.delete(&interaction, message).await,
+        }
+    }
+}
+
+fn message_path(interaction: &Interaction, name: MessageName) -> String {
+    match name {
+        MessageName::Original => format!("{}/messages/@original", webhook(interaction)),
+        MessageName::Id(id) => format!("{}/messages/{id}", webhook(interaction)),
     }
 }
 

@@ -25,7 +25,6 @@ impl HeldCommands {
     pub(super) async fn refresh(&self, click: &Interaction, raw: &str) -> PresentClick {
         let path = format!("{}/messages/@original", webhook(click));
         let answer = self.ask(body::request(Method::GET, &path, &Value::Null, &[])).await;
-        let answer = answer.ok_or(UNREADABLE)?;
         match (answer.status(), read_object(answer.body())) {
             (StatusCode::OK, Some(message)) => with_message(raw, &message).ok_or(CHANGED),
             (StatusCode::NOT_FOUND, _) => Err(CHANGED),

@@ -22,6 +22,8 @@ pub(super) struct Interaction {
     pub(super) id: u64,
     pub(super) application: u64,
     pub(super) user: u64,
+    /// 0 if Discord names none.
+    pub(super) channel: u64,
     pub(super) is_component: bool,
     /// The message with the component.
     pub(super) source: Option<u64>,
@@ -50,6 +52,7 @@ struct InteractionData {
     #[serde(rename = "type")]
     kind: u8,
     token: String,
+    channel_id: Option<String>,
     member: Option<Member>,
     user: Option<Identified>,
     message: Option<Identified>,
@@ -83,6 +86,7 @@ impl Interaction {
             id: d.id.parse().ok()?,
             application: d.application_id.parse().ok()?,
             user: d.member.map(|member| member.user).or(d.user)?.id.parse().ok()?,
+            channel: d.channel_id.and_then(|id| id.parse().ok()).unwrap_or_default(),
             is_component: d.kind == COMPONENT,
             source: d.message.and_then(|message| message.id.parse().ok()),
             token: d.token,

@@ -11,6 +11,7 @@
 //! - A user has one held command on each shard. Further ones get a notice.
 //! - Held clicks on one message take turns, and each gets the message as it is then.
 //! - Each note stays true if every node dies.
+//! - A click is acknowledged only if its note can follow. A channel's limit delays only the follow-ups of that channel.
 //!
 //! ```text
 //!  owner:       backlog ──▶ WaitingCommands ── notes ──▶ Discord
@@ -18,8 +19,8 @@
 //!  entry node:  session ◀── CommandQueue ──▶ Record ◀── answer ◀── the bot's REST calls
 //! ```
 //!
-//! `interaction`, `json` and `translate` are pure, and `body` reads and writes uploads. Nothing is stored or replicated, and no
-//! token is logged.
+//! `interaction`, `json` and `translate` are pure, `body` reads and writes uploads, and `limits` paces and repeats requests.
+//! Nothing is stored or replicated, and no token is logged.
 //!
 //! The way of a command:
 //!
@@ -36,6 +37,7 @@ mod click;
 pub mod fuzz;
 mod interaction;
 mod json;
+mod limits;
 mod notes;
 mod queue;
 #[cfg(test)]
@@ -73,6 +75,7 @@ use apolo_base::config::HoldNotes;
 use apolo_base::log::info;
 use apolo_base::model::Unpoisoned as _;
 use apolo_discord::gateway::DiscordClock;
+use limits::ChannelLimits;
 
 /// The memory for a node's held commands.
 const ROOM_BYTES: usize = 16 * 1024 * 1024;
@@ -114,6 +117,7 @@ struct HeldState {
     acknowledgements: Semaphore,
     edits: Semaphore,
     uploads: Arc<Semaphore>,
+    channels: ChannelLimits,
     /// When Discord last answered a request of apolo's own with a status that counts towards a ban.
     invalid_at: Mutex<Option<Instant>>,
     /// By the id of the note, so the oldest is first.
@@ -165,6 +169,7 @@ impl HeldCommands {
             acknowledgements: Semaphore::new(ACKNOWLEDGEMENTS_MAX),
             edits: Semaphore::new(EDITS_MAX),
             uploads: Arc::new(Semaphore::new(UPLOAD_BYTES_MAX)),
+            channels: ChannelLimits::default(),
             invalid_at: Mutex::default(),
             records: Mutex::default(),
             waiting: AtomicU64::new(0),

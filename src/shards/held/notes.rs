@@ -13,6 +13,7 @@ use tokio::{
 use super::{
     COMMAND_BYTES_MIN, HELD_BEFORE, HeldCommands, HoldOutcome, body,
     interaction::{HeldInteraction, Interaction},
+    limits::{REPEATED_FOR, is_shared_limit, repeat, too_many_requests},
     translate::{EPHEMERAL, MESSAGE, UPDATE_LATER, id_of},
 };
 use apolo_base::config::Note;
@@ -72,7 +73,8 @@ impl HeldCommands {
             let data = json!({ "content": this.0.notes.text(Note::Busy), "flags": EPHEMERAL });
             let told =
                 this.callback(&interaction, &json!({ "type": MESSAGE, "data": data }), at).await;
-            this.count(if told.is_some() { HoldOutcome::Refused } else { HoldOutcome::Failed });
+            let is_told = told.is_some_and(|answer| answer.status().is_success());
+            this.count(if is_told { HoldOutcome::Refused } else { HoldOutcome::Failed });
         });
     }
 
@@ -83,18 +85,28 @@ impl HeldCommands {
         self.0.tasks.spawn(async move { this.edit(&held.interaction, held.note, note).await });
     }
 
-    /// Replaces the text of one of apolo's own messages.
+    /// Replaces the text of one of apolo's own messages. The old text may ask the user to try again, so a failed edit is
+    /// repeated.
     pub(super) async fn edit(&self, interaction: &Interaction, message: u64, note: Note) {
+        repeat(|| self.edit_once(interaction, message, note)).await;
+    }
+
+    pub(super) async fn edit_once(
+        &self,
+        interaction: &Interaction,
+        message: u64,
+        note: Note,
+    ) -> Response<Bytes> {
         let _turn = self.0.edits.acquire().await;
         let path = format!("{}/messages/{message}", webhook(interaction));
         let json = json!({ "content": self.0.notes.text(note) });
-        self.send_own(body::request(Method::PATCH, &path, &json, &[])).await;
+        self.ask(body::request(Method::PATCH, &path, &json, &[])).await
     }
 
     /// Deletes a public placeholder. A note is never deleted, because that stops the collectors of discord.js.
     pub(super) async fn delete(&self, interaction: &Interaction, message: u64) {
         let path = format!("{}/messages/{message}", webhook(interaction));
-        self.send_own(body::request(Method::DELETE, &path, &Value::Null, &[])).await;
+        repeat(|| self.ask(body::request(Method::DELETE, &path, &Value::Null, &[]))).await;
     }
 
     /// The age of an interaction that has arrived at `at`. It may have been late by then.
@@ -118,54 +130,69 @@ impl HeldCommands {
         if !interaction.is_component {
             let answer =
                 self.callback(interaction, &json!({ "type": MESSAGE, "data": note }), at).await?;
-            return id_of(&answer["resource"]["message"]);
+            return id_of(&accepted(&answer)?["resource"]["message"]);
         }
+        // The acknowledgement of a click shows nothing. If no note can follow, Discord's own failure tells the user more.
+        let limit = self.0.channels.of(interaction.channel, Instant::now());
+        let _place = limit.admit_note(Instant::now())?;
         // Only after this type can the bot still update the message with the component.
-        self.callback(interaction, &json!({ "type": UPDATE_LATER }), at).await?;
+        let answer = self.callback(interaction, &json!({ "type": UPDATE_LATER }), at).await?;
+        // After a server error, the click may be acknowledged. Discord takes the note only if it is.
+        if answer.status().is_client_error() {
+            return None;
+        }
         let path = format!("{}?wait=true", webhook(interaction));
-        id_of(&self.send_own(body::request(Method::POST, &path, &note, &[])).await?)
+        let post = || self.ask(body::request(Method::POST, &path, &note, &[]));
+        let deadline = Instant::now() + REPEATED_FOR;
+        id_of(&accepted(&repeat(|| limit.send(deadline, post)).await)?)
     }
 
+    /// `None` if it is too late.
     async fn callback(
         &self,
         interaction: &Interaction,
         json: &Value,
         at: Instant,
-    ) -> Option<Value> {
+    ) -> Option<Response<Bytes>> {
         let _turn = timeout_at(at + HELD_BEFORE, self.0.acknowledgements.acquire()).await.ok()?;
         if self.age(interaction, at, Instant::now()) >= HELD_BEFORE {
             return None;
         }
         let Interaction { id, token, .. } = interaction;
         let path = format!("interactions/{id}/{token}/callback?with_response=true");
-        self.send_own(body::request(Method::POST, &path, json, &[])).await
+        Some(self.ask(body::request(Method::POST, &path, json, &[])).await)
     }
 
-    /// Sends a request once. Returns the body of a successful answer.
-    async fn send_own(&self, request: Request<Bytes>) -> Option<Value> {
-        let answer = self.ask(request).await.filter(|answer| answer.status().is_success())?;
-        Some(serde_json::from_slice(answer.body()).unwrap_or_default())
-    }
-
-    /// Sends a request once, unless that risks a ban. Returns any answer.
-    pub(super) async fn ask(&self, request: Request<Bytes>) -> Option<Response<Bytes>> {
+    /// Sends a request once. The answer is apolo's own 429 if the request would risk a ban, and a 504 if Discord is silent.
+    pub(super) async fn ask(&self, request: Request<Bytes>) -> Response<Bytes> {
         let invalid_at = *self.0.invalid_at.lock().unpoisoned();
-        if invalid_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_INVALID) {
-            return None;
+        let pause = invalid_at
+            .map_or(Duration::ZERO, |at| PAUSE_AFTER_INVALID.saturating_sub(at.elapsed()));
+        if !pause.is_zero() {
+            return too_many_requests("user", pause);
         }
-        let answer = timeout(ANSWER_WITHIN, (self.0.discord)(request)).await.ok()?;
+        let Ok(answer) = timeout(ANSWER_WITHIN, (self.0.discord)(request)).await else {
+            let mut silence = Response::default();
+            *silence.status_mut() = StatusCode::GATEWAY_TIMEOUT;
+            return silence;
+        };
         let status = answer.status();
         if status.is_success() {
-            return Some(answer);
+            return answer;
         }
         debug!(status = status.as_u16(), "Discord has refused a request about a held command");
         let invalid =
             [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
-        if invalid.contains(&status) {
+        if invalid.contains(&status) && !is_shared_limit(&answer) {
             *self.0.invalid_at.lock().unpoisoned() = Some(Instant::now());
         }
-        Some(answer)
+        answer
     }
+}
+
+/// The body of a successful answer.
+fn accepted(answer: &Response<Bytes>) -> Option<Value> {
+    answer.status().is_success().then(|| serde_json::from_slice(answer.body()).unwrap_or_default())
 }
 
 /// The path of an interaction's webhook.

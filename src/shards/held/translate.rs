@@ -59,6 +59,9 @@ pub(super) struct Record {
     original: Original,
     /// The id that the bot was told for its deferred answer. A poll ends up in another message.
     deferred: Option<u64>,
+    /// Whether the note has yet to say how the command has ended. A deferral does not show that, because the bot may send
+    /// its answer past this node, where the marked token does not work.
+    is_note_open: bool,
 }
 
 /// What the bot means by `@original`.
@@ -86,6 +89,16 @@ pub(super) struct Translation {
     /// Whether the request has the bot's message, and so its files.
     pub(super) has_files: bool,
     effect: Effect,
+    /// An edit of the note, for the time in which a shared limit holds the request back. It is only the second choice,
+    /// because the user may have dismissed the note, and nothing shows that.
+    pub(super) instead: Option<Box<Self>>,
+}
+
+/// A change that a message of apolo's needs after a call.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Cleanup {
+    Edit(u64, Note),
+    Delete(u64),
 }
 
 /// What `@original` is after a request has succeeded.
@@ -100,16 +113,31 @@ enum Effect {
     },
 }
 
+impl Translation {
+    /// The message that the request reads, edits or deletes.
+    pub(super) fn message(&self) -> Option<MessageName> {
+        self.request.as_ref().and_then(|(_, name, _)| *name)
+    }
+
+    fn or_else(self, instead: Self) -> Self {
+        Self { instead: Some(Box::new(instead)), ..self }
+    }
+}
+
 impl Record {
     pub(super) const fn new(held: HeldInteraction) -> Self {
-        Self { held, original: Original::Unanswered, deferred: None }
+        Self { held, original: Original::Unanswered, deferred: None, is_note_open: true }
     }
 
     pub(super) fn is_answered(&self) -> bool {
         self.original != Original::Unanswered
     }
 
-    pub(super) const fn public_placeholder(&self) -> Option<u64> {
+    pub(super) const fn is_note_open(&self) -> bool {
+        self.is_note_open
+    }
+
+    const fn public_placeholder(&self) -> Option<u64> {
         let Original::Placeholder { id, is_private: false } = self.original else { return None };
         Some(id)
     }
@@ -148,14 +176,14 @@ impl Record {
         }
     }
 
-    /// Learns that a translation has succeeded, and makes its `message` look as the bot expects it. Returns a message of
-    /// apolo's that is left over.
+    /// Learns that a translation has succeeded, and makes its `message` look as the bot expects it. Returns what must become
+    /// of apolo's own messages.
     pub(super) fn succeeded(
         &mut self,
         translation: &Translation,
         message: &mut Value,
-    ) -> Option<u64> {
-        let before = self.own_message();
+    ) -> Vec<Cleanup> {
+        let before = self.original;
         let id = id_of(message);
         self.original = match (translation.effect, id) {
             (Effect::Keeps, _) => self.original,
@@ -164,15 +192,37 @@ impl Record {
             (Effect::Defers { is_private }, Some(id)) => Original::Placeholder { id, is_private },
             (_, None) => Original::Missing,
         };
-        if id.is_some() && id == self.own_message() {
+        if id.is_some() && id == self.placeholder() {
             self.deferred = id;
             let flags = flags(message) | LOADING;
             message["content"] = "".into();
             message["flags"] = flags.into();
         }
         add_interaction(message);
-        let named = translation.request.as_ref().and_then(|(_, name, _)| *name);
-        before.filter(|own| self.own_message() != before && named != Some(MessageName::Id(*own)))
+        if self.placeholder().is_some() {
+            return Vec::new();
+        }
+        let mut cleanups = Vec::from_iter(self.close_note(translation));
+        if let Original::Placeholder { id, is_private } = before
+            && id != self.held.note
+            && translation.message() != Some(MessageName::Id(id))
+        {
+            let done = Cleanup::Edit(id, Note::Done);
+            cleanups.push(if is_private { done } else { Cleanup::Delete(id) });
+        }
+        cleanups
+    }
+
+    /// Returns the note's last edit, if this call shows how the command has ended, and has not replaced the note.
+    fn close_note(&mut self, translation: &Translation) -> Option<Cleanup> {
+        let text = match &translation.request {
+            Some((method, ..)) if *method != Method::GET => Note::Done,
+            None if self.original == Original::Missing => Note::Retry,
+            _ => return None,
+        };
+        let was_open = std::mem::take(&mut self.is_note_open);
+        let is_replaced = translation.message() == Some(MessageName::Id(self.held.note));
+        (was_open && !is_replaced).then_some(Cleanup::Edit(self.held.note, text))
     }
 
     /// The body of the answer to a callback of this type ("Interaction Callback Response Object").
@@ -189,43 +239,38 @@ impl Record {
         json!({ "interaction": about, "resource": resource })
     }
 
-    /// The message that has a text of apolo's, and still stands for the answer.
-    const fn own_message(&self) -> Option<u64> {
-        match self.original {
-            Original::Unanswered => Some(self.held.note),
-            Original::Placeholder { id, .. } => Some(id),
-            Original::Missing | Original::Source | Original::Message(_) => None,
-        }
+    const fn placeholder(&self) -> Option<u64> {
+        let Original::Placeholder { id, .. } = self.original else { return None };
+        Some(id)
     }
 
     fn callback(&self, mut json: Value, notes: &HoldNotes) -> Result<Translation, ApiError> {
-        let data = Some(json["data"].take()).filter(Value::is_object).unwrap_or_else(|| json!({}));
+        let mut data =
+            Some(json["data"].take()).filter(Value::is_object).unwrap_or_else(|| json!({}));
         let note = self.held.note;
         let is_component = self.held.interaction.is_component;
-        let own = |text, name: Option<u64>, effect| {
-            let method = if name.is_some() { Method::PATCH } else { Method::POST };
-            let json = json!({ "content": notes.text(text) });
-            let request = Some((method, name.map(MessageName::Id), json));
-            Translation { request, has_files: false, effect }
-        };
         let is_private = is_private(&data);
-        let source = Effect::Becomes(Original::Source);
+        if is_private {
+            data["flags"] = flags(&data).into();
+        }
+        let thinking =
+            |flags: u64| json!({ "content": notes.text(Note::Thinking), "flags": flags });
+        let defers = Effect::Defers { is_private };
+        let without_files = |translation| Translation { has_files: false, ..translation };
         Ok(match json["type"].as_u64().unwrap_or_default() {
             MESSAGE if is_private && data["tts"] != true && fits_an_edit(&data) => {
-                replace(note, data)
+                follow_up(data.clone(), Effect::Answers).or_else(replace(note, data))
             }
             MESSAGE => follow_up(data, Effect::Answers),
-            MESSAGE_LATER => {
-                own(Note::Thinking, is_private.then_some(note), Effect::Defers { is_private })
+            MESSAGE_LATER if is_private => without_files(follow_up(thinking(EPHEMERAL), defers))
+                .or_else(without_files(edit(MessageName::Id(note), thinking(0), defers))),
+            MESSAGE_LATER => without_files(follow_up(thinking(0), defers)),
+            UPDATE_LATER if is_component => no_request(Original::Source),
+            UPDATE if is_component => {
+                edit(MessageName::Original, data, Effect::Becomes(Original::Source))
             }
-            UPDATE_LATER if is_component => {
-                Translation { request: None, has_files: false, effect: source }
-            }
-            UPDATE if is_component => edit(MessageName::Original, data, source),
             // The bot gets success, as for a modal that the user has dismissed. An error would crash many bots.
-            MODAL | PREMIUM_REQUIRED | ACTIVITY => {
-                own(Note::Retry, Some(note), Effect::Becomes(Original::Missing))
-            }
+            MODAL | PREMIUM_REQUIRED | ACTIVITY => no_request(Original::Missing),
             _ => return Err(INVALID_FORM),
         })
     }
@@ -254,7 +299,8 @@ impl Record {
         }
         let has_files = *method == Method::PATCH;
         let json = if has_files { json } else { Value::Null };
-        Ok(Translation { request: Some((method.clone(), Some(name), json)), has_files, effect })
+        let request = Some((method.clone(), Some(name), json));
+        Ok(Translation { request, has_files, effect, instead: None })
     }
 }
 
@@ -285,11 +331,26 @@ fn edit(name: MessageName, mut json: Value, effect: Effect) -> Translation {
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|key, _| key != "tts" && key != "poll");
     }
-    Translation { request: Some((Method::PATCH, Some(name), json)), has_files: true, effect }
+    let request = Some((Method::PATCH, Some(name), json));
+    Translation { request, has_files: true, effect, instead: None }
 }
 
 const fn follow_up(json: Value, effect: Effect) -> Translation {
-    Translation { request: Some((Method::POST, None, json)), has_files: true, effect }
+    Translation {
+        request: Some((Method::POST, None, json)),
+        has_files: true,
+        effect,
+        instead: None,
+    }
+}
+
+const fn no_request(original: Original) -> Translation {
+    Translation {
+        request: None,
+        has_files: false,
+        effect: Effect::Becomes(original),
+        instead: None,
+    }
 }
 
 fn fits_an_edit(json: &Value) -> bool {

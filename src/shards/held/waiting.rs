@@ -126,17 +126,17 @@ impl WaitingCommands {
         let mut due = Vec::new();
         self.followed_at = now;
         self.commands.retain(|_, kept| {
+            let is_in_time = now < kept.command.at + within;
             if kept.stage == KeptStage::Acknowledging {
                 match kept.note.marked.try_recv() {
                     Ok(raw) => {
                         kept.command.raw = raw;
                         kept.stage = KeptStage::Ready;
                     }
-                    Err(error) => return error == TryRecvError::Empty,
+                    Err(error) => return is_in_time && error == TryRecvError::Empty,
                 }
             }
             let (claim, is_served) = claim_of(kept.command.guild);
-            let is_in_time = now < kept.command.at + within;
             if kept.stage == KeptStage::Ready && is_served && is_in_time {
                 kept.stage = KeptStage::Sent(claim);
                 due.push(kept.command.clone());

@@ -120,6 +120,14 @@ impl HeldBot {
         Round { commands, menu, clicks, buyer: self.user.get() }
     }
 
+    async fn dismiss_note(&self, id: u64) {
+        self.until("the note", async || self.seen(id).contains("restarting")).await;
+        let note = self.nodes.discord.seen(id).and_then(|mut all| all.pop()).expect("a note");
+        let note = note["id"].as_str().and_then(|id| id.parse().ok()).expect("an id");
+        assert!(self.nodes.discord.dismiss(note));
+        assert_eq!(self.seen(id), "");
+    }
+
     async fn finishes(&self, ids: &[u64]) {
         let are_finished = async || {
             assert_eq!(self.reported("failed"), [""; 0], "{}", self.nodes.log(0));
@@ -228,6 +236,10 @@ async fn users_see_the_same_as_with_a_bot_that_stays_up(script: &'static str) {
     bot.kill(8).await;
     let round = bot.begin_round(menu);
     let repeats = [(); 4].map(|()| bot.click(round.buyer, "buy", menu));
+    // These two answer privately, the second after a deferral.
+    for id in [round.commands[1], round.commands[3]] {
+        bot.dismiss_note(id).await;
+    }
     assert_eq!(bot.end_round(&round).await, expected, "{}", bot.nodes.log(0));
     assert!(repeats.iter().all(|id| bot.seen(*id).starts_with("private Your earlier command")));
 
@@ -288,6 +300,30 @@ async fn of_five_users_who_click_for_two_places_two_get_one() {
     bot.until("the others are told", async || clicks[2..].iter().all(is_told)).await;
     assert_eq!(bot.seen(team), "public team + +, 0 files, 0 components");
     assert_eq!(bot.reported("began").len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+#[expect(clippy::print_stderr, reason = "it measures, too")]
+async fn each_of_forty_clicks_in_a_channel_runs_or_fails_visibly() {
+    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=2min"]).await else { return };
+    let menu = bot.command("menu", bot.guilds[0]);
+    bot.finishes(&[menu]).await;
+    bot.kill(8).await;
+
+    let clicks = [(); 40].map(|()| bot.click(bot.next_user(), "whisper", menu));
+    bot.until("the limit is reached", async || bot.held().await.failed > 0).await;
+    let command = bot.command("public", bot.guilds[bot.guilds.len() - 1]);
+
+    bot.finishes(&[command]).await;
+    let held: Vec<_> = clicks.into_iter().filter(|id| bot.seen(*id) != "no response").collect();
+    for id in &held {
+        bot.until("the answer", async || bot.seen(*id).contains("private secret")).await;
+    }
+    let requests = bot.nodes.discord.rest_records();
+    let refused = requests.iter().filter(|request| request.status == 429).count();
+    eprintln!("{} of 40 clicks have run, with {refused} answers of status 429", held.len());
+    assert!(held.len() >= 30 && refused > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -146,6 +146,21 @@ async fn a_command_expires_at_its_deadline_and_none_is_held_after_a_longer_absen
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_click_whose_note_comes_after_its_deadline_does_not_run_and_its_user_is_told() {
+    let mut shard = HoldingRig::new().await;
+    shard.discord.world().faults = [Fault::None, Fault::Shared(70)].into();
+    shard.interact(1, BUTTON);
+    shard.pass(61_000).await;
+
+    let process = shard.start(5);
+    shard.interact(1, BUTTON);
+    shard.pass(15_000).await;
+
+    assert_eq!(process.interactions(), [(2, false)]);
+    assert_eq!(shard.discord.shown(), ["menu", EXPIRED]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shard_with_held_commands_is_noted_and_tells_their_users_when_it_stops() {
     let mut shard = HoldingRig::new().await;
     shard.interact(1, COMMAND);

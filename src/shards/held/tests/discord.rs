@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{Request, Response};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::held::{HeldCommands, body, json::write_value};
 use apolo_base::config::HoldNotes;
@@ -36,6 +37,9 @@ pub(crate) struct FakeWorld {
     pub(crate) published: Vec<Value>,
     /// Whether messages don't show that they were edited.
     pub(crate) hides_edits: bool,
+    /// When the follow-ups came. If this is set, they all have the limits of one channel.
+    pub(crate) follow_ups: Option<Vec<Instant>>,
+    pub(crate) shared_429s: usize,
     made: u64,
 }
 
@@ -46,6 +50,8 @@ pub(crate) enum Fault {
     Refused(u16),
     /// The request takes effect, and its answer is lost.
     Lost,
+    /// The request gets a 429 with the scope `shared`, and a wait of so many seconds.
+    Shared(u64),
 }
 
 impl FakeDiscord {
@@ -85,7 +91,10 @@ impl FakeDiscord {
         let (status, answer) = self.world().take(head.method.as_str(), &segments, &json);
         tokio::time::sleep(LATENCY).await;
         let body = if answer.is_null() { String::new() } else { write_value(&answer) };
-        let response = Response::builder().status(status).header("x-ratelimit-limit", "5");
+        let mut response = Response::builder().status(status).header("x-ratelimit-limit", "5");
+        if answer["retry_after"].is_number() {
+            response = response.header("x-ratelimit-scope", "shared");
+        }
         response.body(Bytes::from(body)).unwrap()
     }
 }
@@ -115,12 +124,40 @@ impl FakeWorld {
         if let Fault::Refused(status) = fault {
             return (status, json!({ "code": 0 }));
         }
+        let wait = match fault {
+            Fault::Shared(seconds) => Some(Duration::from_secs(seconds)),
+            _ if (method, segments[0]) == ("POST", "webhooks") => self.count_follow_up(),
+            _ => None,
+        };
+        if let Some(wait) = wait {
+            self.shared_429s += 1;
+            return (429, json!({ "retry_after": wait.as_secs_f64() }));
+        }
         let answer = self.act(method, segments, json);
         match answer {
             _ if fault == Fault::Lost => (502, json!({ "code": 0 })),
             Some(answer) => (if answer.is_null() { 204 } else { 200 }, answer),
             None => (404, json!({ "code": 10_008 })),
         }
+    }
+
+    /// Returns the wait if a limit is used up.
+    fn count_follow_up(&mut self) -> Option<Duration> {
+        let times = self.follow_ups.as_mut()?;
+        let now = Instant::now();
+        let waits = [(5, 2), (30, 60)].into_iter().filter_map(|(size, seconds)| {
+            Some(*times.iter().nth_back(size - 1)? + Duration::from_secs(seconds) - now)
+        });
+        let wait = waits.max().filter(|wait| !wait.is_zero());
+        if wait.is_none() {
+            times.push(now);
+        }
+        wait
+    }
+
+    /// How many interactions are acknowledged.
+    pub(super) fn acknowledged(&self) -> usize {
+        self.originals.len()
     }
 
     fn act(&mut self, method: &str, segments: &[&str], json: &Value) -> Option<Value> {

@@ -2,6 +2,7 @@
 
 mod clicks;
 mod discord;
+mod limits;
 mod random;
 
 use serde_json::{Value, json};
@@ -13,12 +14,15 @@ use super::{
     interaction::{HeldInteraction, Interaction},
     *,
 };
+use apolo_base::config::Note;
 
 const CALLBACK: &str = "POST interactions/7/TOKEN/callback";
 const FOLLOW_UP: &str = "POST webhooks/5/TOKEN";
 const READ: &str = "GET webhooks/5/TOKEN/messages/@original";
 const EDIT: &str = "PATCH webhooks/5/TOKEN/messages/%40original";
 const DELETE: &str = "DELETE webhooks/5/TOKEN/messages/@original";
+
+const NOTE: &str = "(The bot is restarting)";
 
 const COMMAND: u8 = 2;
 const BUTTON: u8 = 3;
@@ -85,6 +89,12 @@ impl LateBot {
         serde_json::from_slice(answer.body()).unwrap_or_default()
     }
 
+    /// The whole text of the note.
+    fn note(&self) -> Value {
+        let id = interaction::note_of(&self.token).unwrap();
+        self.discord.world().messages[&id]["content"].clone()
+    }
+
     async fn call_back(&self, kind: u64, data: Value) -> Value {
         self.call(CALLBACK, json!({ "type": kind, "data": data })).await
     }
@@ -118,13 +128,13 @@ async fn each_first_answer_is_shown_as_privately_as_the_bot_wants() {
     let poll = json!({ "content": "hi", "flags": 64, "poll": {} });
     let cases: [(u8, u64, Value, &[&str]); 9] = [
         (COMMAND, 4, text(0), &["(Done)", "hi"]),
-        (COMMAND, 4, text(64), &["(hi)"]),
+        (COMMAND, 4, text(64), &["(Done)", "(hi)"]),
         (COMMAND, 4, poll, &["(Done)", "(hi)"]),
-        (COMMAND, 5, text(0), &["(Done)", "The bot is thinking…"]),
-        (COMMAND, 5, text(64), &["(The bot is thinking…)"]),
+        (COMMAND, 5, text(0), &[NOTE, "The bot is thinking…"]),
+        (COMMAND, 5, text(64), &[NOTE, "(The bot is thinking…)"]),
         (COMMAND, 9, text(0), &["(The bot is back)"]),
-        (BUTTON, 4, text(64), &["menu", "(hi)"]),
-        (BUTTON, 6, text(0), &["menu", "(Done)"]),
+        (BUTTON, 4, text(64), &["menu", "(Done)", "(hi)"]),
+        (BUTTON, 6, text(0), &["menu", NOTE]),
         (BUTTON, 7, text(0), &["hi", "(Done)"]),
     ];
     for (interaction, kind, data, shown) in cases {
@@ -151,7 +161,7 @@ async fn the_first_message_after_a_deferral_replaces_all_of_its_placeholder() {
         bot.call(FOLLOW_UP, json!({ "content": "second" })).await;
 
         assert_eq!(deferred["interaction"]["response_message_loading"], true);
-        assert_eq!(bot.discord.shown(), ["menu", "()", "second"]);
+        assert_eq!(bot.discord.shown(), ["menu", "(Done)", "()", "second"]);
         assert_eq!(bot.call(READ, Value::Null).await["id"], deferred["resource"]["message"]["id"]);
     }
 }
@@ -163,7 +173,7 @@ async fn a_poll_after_a_private_deferral_is_private_and_becomes_the_original() {
 
     bot.call(EDIT, json!({ "content": "vote", "poll": {} })).await;
 
-    assert_eq!(bot.discord.shown(), ["(Done)", "(vote)"]);
+    assert_eq!(bot.discord.shown(), ["(Done)", "(Done)", "(vote)"]);
     let original = bot.call(READ, Value::Null).await;
     assert!(original["content"] == "vote" && original["interaction"]["user"]["id"] == "9");
 }
@@ -212,7 +222,7 @@ async fn files_that_come_before_their_json_are_passed_on() {
 
     bot.send(request).await;
 
-    assert_eq!(bot.discord.shown(), ["(hi)"]);
+    assert_eq!(bot.discord.shown(), ["(Done)", "(hi)"]);
     assert_eq!(bot.call(READ, Value::Null).await["files"], json!(["a\r\nb"]));
 }
 
@@ -220,7 +230,7 @@ async fn files_that_come_before_their_json_are_passed_on() {
 async fn the_note_says_after_ten_seconds_that_the_command_may_have_run() {
     let silent = LateBot::new(COMMAND).await;
     let in_doubt = LateBot::new(COMMAND).await;
-    in_doubt.discord.world().faults.push_back(Fault::Lost);
+    in_doubt.discord.world().faults = [Fault::Shared(60), Fault::Lost].into();
     in_doubt.call_back(4, json!({ "content": "hi", "flags": 64 })).await;
 
     sleep(Duration::from_secs(11)).await;
@@ -230,6 +240,21 @@ async fn the_note_says_after_ten_seconds_that_the_command_may_have_run() {
     assert_eq!(silent.held.total(HoldOutcome::Unanswered), 1);
     sleep(Duration::from_mins(15)).await;
     assert!(silent.held.0.records.lock().unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_deferral_the_note_says_done_only_when_an_answer_has_reached_the_node() {
+    for (kind, flags) in [(5, 0), (5, 64), (6, 0)] {
+        let bot = LateBot::new(BUTTON).await;
+        bot.call_back(kind, json!({ "flags": flags })).await;
+        bot.call(READ, Value::Null).await;
+
+        sleep(Duration::from_secs(11)).await;
+        assert_eq!(bot.note(), HoldNotes::default().text(Note::Unanswered));
+        bot.call(EDIT, json!({ "content": "hi" })).await;
+
+        assert_eq!(bot.note(), "Done.");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -92,6 +92,7 @@ impl Trial {
             Fault::Refused(400),
             Fault::Refused(429),
             Fault::Refused(500),
+            Fault::Shared(6),
             Fault::Lost,
             Fault::Lost,
         ];
