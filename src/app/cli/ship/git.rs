@@ -1,6 +1,7 @@
 //! Short calls of git, which need no network.
 
 use std::{
+    collections::BTreeMap,
     ffi::{OsStr, OsString},
     os::unix::ffi::OsStringExt as _,
     path::{Path, PathBuf},
@@ -15,6 +16,9 @@ use super::{machine::program, protocol::Commit};
 const PLAIN_INDEX: [&str; 6] =
     ["-c", "core.sparseCheckout=false", "-c", "core.splitIndex=false", "-c", "core.fsmonitor="];
 
+/// How the reflog names a change by `apolo ship`.
+pub(super) const REFLOG_MESSAGE: &str = "apolo ship";
+
 #[cfg(test)]
 thread_local!(static COMMANDS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
 
@@ -23,11 +27,12 @@ thread_local!(static COMMANDS: std::cell::Cell<usize> = const { std::cell::Cell:
 pub(super) struct Git {
     folder: PathBuf,
     index: Option<PathBuf>,
+    settings_file: Option<PathBuf>,
 }
 
 impl Git {
     pub(super) fn at(folder: impl Into<PathBuf>) -> Self {
-        Self { folder: folder.into(), index: None }
+        Self { folder: folder.into(), index: None, settings_file: None }
     }
 
     pub(super) fn folder(&self) -> &Path {
@@ -36,7 +41,12 @@ impl Git {
 
     /// Uses this file in place of the clone's index.
     pub(super) fn with_index(&self, index: PathBuf) -> Self {
-        Self { folder: self.folder.clone(), index: Some(index) }
+        Self { index: Some(index), ..self.clone() }
+    }
+
+    /// Reads and writes settings in this file, in place of the clone's configuration.
+    pub(super) fn with_settings_file(&self, file: PathBuf) -> Self {
+        Self { settings_file: Some(file), ..self.clone() }
     }
 
     pub(super) fn command(&self, words: &[impl AsRef<OsStr>]) -> Command {
@@ -80,7 +90,10 @@ impl Git {
         }
         let error = String::from_utf8_lossy(&output.stderr);
         let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(format!("git {}: {error}", words[0].as_ref().display()))
+        // Options such as `-c` come first, each with a value.
+        let mut names = words.iter().step_by(2).map(|word| word.as_ref().to_string_lossy());
+        let name = names.find(|word| !word.starts_with('-')).unwrap_or_default();
+        Err(format!("git {name}: {error}"))
     }
 
     /// For a command whose exit status is a part of its answer.
@@ -113,20 +126,58 @@ impl Git {
     /// Sets a ref, or deletes it.
     pub(super) async fn set_ref(&self, name: &str, commit: Option<&Commit>) -> Result<(), String> {
         let words = match commit {
-            Some(commit) => ["update-ref", "-m", "apolo ship", name, commit.id()],
-            None => ["update-ref", "-m", "apolo ship", "-d", name],
+            Some(commit) => ["update-ref", "-m", REFLOG_MESSAGE, name, commit.id()],
+            None => ["update-ref", "-m", REFLOG_MESSAGE, "-d", name],
         };
         self.text(&words).await.map(drop)
     }
 
+    /// The refs with these names, or below them.
+    pub(super) async fn refs(&self, names: &[&str]) -> Result<BTreeMap<String, Commit>, String> {
+        let words = [&["for-each-ref", "--format=%(refname) %(objectname)"], names].concat();
+        let reference = |line: &str| {
+            let (name, id) = line.split_once(' ')?;
+            Some((name.to_owned(), id.to_owned().try_into().ok()?))
+        };
+        Ok(self.text(&words).await?.lines().filter_map(reference).collect())
+    }
+
+    /// Sets or deletes all of these refs, or none.
+    pub(super) async fn set_refs(
+        &self,
+        refs: &BTreeMap<String, Option<Commit>>,
+    ) -> Result<(), String> {
+        let line = |(name, commit): (&String, &Option<Commit>)| match commit {
+            Some(commit) => format!("update {name} {}\n", commit.id()),
+            None => format!("delete {name}\n"),
+        };
+        let lines: String = refs.iter().map(line).collect();
+        self.bytes(&["update-ref", "-m", REFLOG_MESSAGE, "--stdin"], lines.as_bytes())
+            .await
+            .map(drop)
+    }
+
     /// The values of a key in the clone's own configuration.
     pub(super) async fn settings(&self, key: &str) -> Vec<String> {
-        let values = self.text(&["config", "--local", "--null", "--get-all", key]).await;
+        let values = self.config(&["--null", "--get-all", key]).await;
         values.unwrap_or_default().split_terminator('\0').map(str::to_owned).collect()
     }
 
     pub(super) async fn setting(&self, key: &str) -> Option<String> {
         self.settings(key).await.pop()
+    }
+
+    /// The values of each key that matches a regular expression.
+    pub(super) async fn matching_settings(&self, keys: &str) -> BTreeMap<String, Vec<String>> {
+        parse_settings(&self.config(&["--null", "--get-regexp", keys]).await.unwrap_or_default())
+    }
+
+    /// The values of each key in a committed file.
+    pub(super) async fn settings_in_blob(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<String, Vec<String>>, String> {
+        Ok(parse_settings(&self.text(&["config", "--blob", id, "--null", "--list"]).await?))
     }
 
     /// Without new values, the old ones stay.
@@ -137,8 +188,27 @@ impl Git {
     ) -> Result<(), String> {
         for (nth, value) in values.iter().enumerate() {
             let action = if nth == 0 { "--replace-all" } else { "--add" };
-            self.text(&["config", "--local", action, "--", key, value.as_ref()]).await?;
+            self.config(&[action, "--", key, value.as_ref()]).await?;
         }
         Ok(())
     }
+
+    async fn config(&self, words: &[&str]) -> Result<String, String> {
+        let mut all = vec![OsStr::new("config")];
+        match &self.settings_file {
+            Some(file) => all.extend([OsStr::new("--file"), file.as_os_str()]),
+            None => all.push(OsStr::new("--local")),
+        }
+        all.extend(words.iter().map(OsStr::new));
+        Ok(String::from_utf8_lossy(&self.bytes(&all, &[]).await?).into_owned())
+    }
+}
+
+/// Reads entries that have a key, a line end and a value.
+fn parse_settings(entries: &str) -> BTreeMap<String, Vec<String>> {
+    let mut settings = BTreeMap::<_, Vec<_>>::new();
+    for (key, value) in entries.split('\0').filter_map(|entry| entry.split_once('\n')) {
+        settings.entry(key.to_owned()).or_default().push(value.to_owned());
+    }
+    settings
 }

@@ -32,6 +32,8 @@ mod memory;
 mod names;
 mod plan;
 mod protocol;
+mod shared_notes;
+mod worktree;
 
 use std::{
     env,

@@ -3,17 +3,19 @@
 use std::{
     ffi::OsString,
     fs,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::tree::Version;
+use super::{submodules::AddressNotes, tree::Version};
 use crate::app::cli::ship::protocol::Commit;
 use apolo_base::data_dir::replace_file;
 
 const JOURNAL_FILE: &str = "apolo-ship.journal";
 const KEPT_FILE: &str = "apolo-ship.kept";
+const ADDRESSES_FILE: &str = "apolo-ship.addresses";
 const INDEX_LOCK_FILE: &str = "index.lock";
 
 /// Another user who may ship in this clone has to read the notes.
@@ -38,7 +40,7 @@ pub(super) struct FileChange {
     pub(super) after: Option<Version>,
 }
 
-/// The journal, and the files that checkouts have kept.
+/// The journal, the files that checkouts have kept, and the addresses of submodules.
 #[derive(Debug)]
 pub(super) struct CheckoutNotes {
     pub(super) git_dir: PathBuf,
@@ -50,7 +52,7 @@ impl CheckoutNotes {
     }
 
     pub(super) fn begin(&self, journal: &Journal) -> Result<(), String> {
-        write(&self.git_dir.join(JOURNAL_FILE), journal)
+        write(&self.git_dir.join(JOURNAL_FILE), journal, NOTE_MODE)
     }
 
     pub(super) fn end(&self) -> Result<(), String> {
@@ -84,7 +86,19 @@ impl CheckoutNotes {
             return Ok(());
         }
         all.extend_from_slice(kept);
-        write(&self.git_dir.join(KEPT_FILE), &all)
+        write(&self.git_dir.join(KEPT_FILE), &all, NOTE_MODE)
+    }
+
+    pub(super) fn addresses(&self) -> AddressNotes {
+        read(&self.git_dir.join(ADDRESSES_FILE)).unwrap_or_default()
+    }
+
+    /// An address may have a password, so only those who can read git's configuration can read this note.
+    pub(super) fn note_addresses(&self, notes: &AddressNotes) -> Result<(), String> {
+        let common_dir = fs::read_to_string(self.git_dir.join("commondir")).unwrap_or_default();
+        let config = fs::metadata(self.git_dir.join(common_dir.trim_end()).join("config"));
+        let mode = config.map_or(0o600, |found| found.permissions().mode() & NOTE_MODE);
+        write(&self.git_dir.join(ADDRESSES_FILE), notes, mode)
     }
 }
 
@@ -93,7 +107,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 }
 
 /// A crash leaves the old note or the new one.
-fn write(path: &Path, note: &impl Serialize) -> Result<(), String> {
-    let written = || replace_file(path, &serde_json::to_vec(note)?, NOTE_MODE);
+fn write(path: &Path, note: &impl Serialize, mode: u32) -> Result<(), String> {
+    let written = || replace_file(path, &serde_json::to_vec(note)?, mode);
     written().map_err(|error| format!("can't write {}: {error}", path.display()))
 }

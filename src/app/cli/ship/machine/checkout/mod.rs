@@ -11,11 +11,14 @@
 //!
 //! `rules.rs` decides about each file, with the facts from `tree.rs` and `disk.rs`. `write.rs` puts it in place.
 //! `undo.rs` follows the notes of `journal.rs`, and `fate.rs` says what has become of each file.
+//! `sparse.rs` leaves out the files that the clone does not want, and `submodules.rs` updates the submodules.
 
 mod disk;
 mod fate;
 mod journal;
 mod rules;
+mod sparse;
+mod submodules;
 mod tree;
 mod undo;
 mod write;
@@ -98,6 +101,7 @@ impl Checkout {
     pub(super) async fn switch(&self, target: CheckoutTarget<'_>) -> Result<(), String> {
         self.undo().await?;
         let PreparedCheckout { head, old, new, plan } = self.prepare(target).await?;
+        self.note_addresses().await?;
         let change = |file: &FileFacts| FileChange {
             path: file.path.clone().into(),
             before: file.head.clone(),
@@ -140,16 +144,12 @@ impl Checkout {
         }
         let may_go = |folder: &Path| !self.bot_folder.starts_with(top.join(folder));
         removed().for_each(|file| disk::remove_empty_folders(top, &file.path, may_go));
-        tree::update_index(&self.git, &old, &new).await?;
+        self.update_index(&old, &new).await?;
         self.git.set_ref("HEAD", Some(target.commit)).await
     }
 
     /// Does what git does after a checkout from this commit, and updates the submodules.
     pub(super) async fn finish(&self, from: &Commit) -> Result<(), String> {
-        let is_sparse = self.git.text(&["config", "--bool", "core.sparseCheckout"]).await;
-        if is_sparse.is_ok_and(|value| value == "true") {
-            self.git.text(&["sparse-checkout", "reapply"]).await?;
-        }
         let hook = self.git.path(&["--git-path", "hooks/post-checkout"]).await?;
         if fs::metadata(&hook).is_ok_and(|found| disk::is_executable(&found)) {
             let head = self.git.head().await?;
@@ -159,12 +159,7 @@ impl Checkout {
             program::run("git's hook post-checkout", &mut shell, self.limit, &self.reporter)
                 .await?;
         }
-        if self.git.folder().join(".gitmodules").exists() {
-            self.git.text(&["submodule", "--quiet", "sync", "--recursive"]).await?;
-            let mut update = self.git.command(&["submodule", "update", "--init", "--recursive"]);
-            program::run("git submodule", &mut update, self.limit, &self.reporter).await?;
-        }
-        Ok(())
+        self.update_submodules().await
     }
 
     async fn prepare(&self, target: CheckoutTarget<'_>) -> Result<PreparedCheckout, String> {
@@ -177,6 +172,7 @@ impl Checkout {
             rules::plan(files, direction).map_err(|paths| refusal(target.commit, &paths, &old))?;
         let top = self.git.folder();
         plan.replaced.iter().try_for_each(|file| disk::check_access(top, &file.path))?;
+        self.download(&plan).await?;
         Ok(PreparedCheckout { head, old, new, plan })
     }
 
@@ -188,6 +184,8 @@ impl Checkout {
         let mut paths: BTreeSet<_> = tree::differing(old, new);
         paths.extend(old.keys().filter(|path| is_lock_file(path)));
         paths.retain(|path| file_in(old, path).is_some() || file_in(new, path).is_some());
+        let left_out = self.left_out(new, &paths).await?;
+        paths.retain(|path| !left_out.contains(*path));
         let mut present = Vec::new();
         let mut stamps = BTreeMap::new();
         for path in &paths {

@@ -12,6 +12,9 @@ use tempfile::TempDir;
 
 use crate::app::cli::ship::{git::Git, protocol::Commit};
 
+/// Writing a sparse index downloads each file that is not marked as left out yet.
+const FULL_INDEX: [&str; 2] = ["-c", "index.sparse=false"];
+
 /// Files by their path from the top of the clone.
 pub(super) type Tree = BTreeMap<PathBuf, Version>;
 
@@ -59,8 +62,7 @@ impl TemporaryIndex {
         files: impl Iterator<Item = (&'a Path, &'a Version)>,
     ) -> Result<Self, String> {
         let lines: Vec<_> = files.flat_map(|(path, version)| index_line(path, version)).collect();
-        let folder = TempDir::with_prefix("apolo-ship-")
-            .map_err(|error| format!("can't create a temporary folder: {error}"))?;
+        let folder = temporary_folder()?;
         let git = git.with_index(folder.path().join("index"));
         git.bytes(&["update-index", "-z", "--index-info"], &lines).await?;
         Ok(Self { git, folder })
@@ -94,7 +96,9 @@ pub(super) async fn ignored(
     if paths.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let lists = tree.iter().filter(|(path, _)| path.ends_with(".gitignore"));
+    // A partial clone would have to download the lists of other folders.
+    let folders: BTreeSet<_> = paths.iter().flat_map(|path| path.ancestors().skip(1)).collect();
+    let lists = folders.iter().filter_map(|folder| tree.get_key_value(&folder.join(".gitignore")));
     let index = TemporaryIndex::with(git, lists.map(|(path, list)| (&**path, list))).await?;
     let mut prefix = OsString::from("--prefix=");
     prefix.push(index.folder.path().join(""));
@@ -112,8 +116,42 @@ pub(super) async fn ignored(
     Ok(found.map(|path| OsStr::from_bytes(path).into()).collect())
 }
 
+/// Those of the files that the patterns of a sparse checkout leave out.
+///
+/// `git sparse-checkout check-rules` needs git 2.41. So git applies the patterns to a temporary index, in an empty folder.
+pub(super) async fn outside_patterns(
+    git: &Git,
+    git_dir: &Path,
+    mut files: Tree,
+) -> Result<BTreeSet<PathBuf>, String> {
+    if files.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    // With the real ids, git would download the files.
+    let empty = git.text(&["hash-object", "-w", "--stdin"]).await?;
+    files.values_mut().for_each(|version| version.id.clone_from(&empty));
+    let index = TemporaryIndex::with(git, files.iter().map(|(path, file)| (&**path, file))).await?;
+    let folder = temporary_folder()?;
+    let mut words = vec![OsStr::new("--git-dir"), git_dir.as_os_str()];
+    words.extend(FULL_INDEX.map(OsStr::new));
+    let apply =
+        ["-c", "core.sparseCheckout=true", "--work-tree", ".", "sparse-checkout", "reapply"];
+    words.extend(apply.map(OsStr::new));
+    Git::at(folder.path()).with_index(index.folder.path().join("index")).bytes(&words, &[]).await?;
+    let listed = index.git.bytes(&["ls-files", "-t", "-z"], &[]).await?;
+    let found = listed.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"S "));
+    Ok(found.map(|path| OsStr::from_bytes(path).into()).collect())
+}
+
 /// Gives the clone's index the versions of `new`, where the two trees differ. It touches no file.
-pub(super) async fn update_index(git: &Git, old: &Tree, new: &Tree) -> Result<(), String> {
+///
+/// The files in `left_out` are marked as outside the sparse checkout, or git would take them as deleted.
+pub(super) async fn update_index(
+    git: &Git,
+    old: &Tree,
+    new: &Tree,
+    left_out: &BTreeSet<PathBuf>,
+) -> Result<(), String> {
     let staged = parse(&git.bytes(&["ls-files", "--stage", "-z"], &[]).await?, 1);
     let mut removals = Vec::new();
     let mut additions = Vec::new();
@@ -129,8 +167,14 @@ pub(super) async fn update_index(git: &Git, old: &Tree, new: &Tree) -> Result<()
         }
     }
     let lines = [removals, additions].concat();
+    let update = async |words: &[&str], input: &[u8]| {
+        git.bytes(&[&FULL_INDEX[..], &["update-index", "-z"], words].concat(), input).await
+    };
     if !lines.is_empty() {
-        git.bytes(&["update-index", "-z", "--index-info"], &lines).await?;
+        update(&["--index-info"], &lines).await?;
+    }
+    if !left_out.is_empty() {
+        update(&["--skip-worktree", "--stdin"], &joined(&Vec::from_iter(left_out))).await?;
     }
     // This only notes the files' times. It fails if one has changed.
     let _ = git.text(&["update-index", "-q", "--refresh"]).await;
@@ -139,6 +183,11 @@ pub(super) async fn update_index(git: &Git, old: &Tree, new: &Tree) -> Result<()
 
 pub(super) fn differing<'a>(old: &'a Tree, new: &'a Tree) -> BTreeSet<&'a PathBuf> {
     old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect()
+}
+
+fn temporary_folder() -> Result<TempDir, String> {
+    TempDir::with_prefix("apolo-ship-")
+        .map_err(|error| format!("can't create a temporary folder: {error}"))
 }
 
 /// Reads lines that have the mode first, the id in this place, and the path after a tab.

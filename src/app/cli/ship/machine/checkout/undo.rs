@@ -66,7 +66,7 @@ impl Checkout {
         );
         let tried = tree::of_commit(&self.git, &journal.to).await?;
         let old = tree::of_commit(&self.git, &journal.from).await?;
-        tree::update_index(&self.git, &tried, &old).await?;
+        self.update_index(&tried, &old).await?;
         self.notes.note_kept(&kept, &[])?;
         self.show_kept(&kept).await;
         Ok(())

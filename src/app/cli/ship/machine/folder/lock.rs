@@ -1,4 +1,4 @@
-//! Keeps other runs out of a clone.
+//! Keeps other runs out of a worktree.
 
 use std::{
     fs::{File, TryLockError},
@@ -7,14 +7,14 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::app::cli::ship::{git::Git, machine::channel::Reporter};
+use crate::app::cli::ship::{git::Git, machine::channel::Reporter, worktree::LOCK_FILE};
 
 /// How often to try a lock that is taken.
 const LOCK_EVERY: Duration = Duration::from_millis(250);
 
 /// The kernel releases the lock when the file is closed or this process ends, so it can't go stale.
 pub(super) async fn take(git: &Git, within: Duration, reporter: &Reporter) -> Result<File, String> {
-    let path = git.path(&["--git-dir"]).await?.join("apolo-ship.lock");
+    let path = git.path(&["--git-dir"]).await?.join(LOCK_FILE);
     let cannot_lock = |error| format!("can't lock {}: {error}", path.display());
     let lock = File::create(&path).map_err(cannot_lock)?;
     let late = Instant::now() + within;

@@ -6,6 +6,8 @@
 
 #[cfg(test)]
 mod histories;
+#[cfg(test)]
+mod layouts;
 mod lock;
 mod origin;
 #[cfg(test)]
@@ -22,6 +24,7 @@ use crate::app::cli::ship::{
     git::Git,
     names::Names,
     protocol::{BuildSettings, Commit, FolderCode, Release, Revision},
+    shared_notes,
 };
 use apolo_base::config::Environment;
 
@@ -69,6 +72,7 @@ impl Folder {
         reporter: Reporter,
     ) -> Result<Self, String> {
         let git = Git::at(path);
+        shared_notes::separate(&git).await?;
         let lock = lock::take(&git, patience, &reporter).await?;
         let known = ["--not", "--remotes", "--tags", "--glob=refs/apolo/*", "--"];
         let unpushed =
@@ -81,11 +85,11 @@ impl Folder {
         let names = Names::of(&git).await?;
         let command = match build.chosen() {
             Some(command) => command.to_owned(),
-            None => git.setting(&names.key(PASSED_BUILD)).await.unwrap_or_default(),
+            None => last_build(&git, &names).await?,
         };
         Ok(Self {
             checkout: Checkout::of(&git, build.limit, reporter.clone()).await?,
-            bot_path: git.setting(&names.key(BOT_PATH)).await,
+            bot_path: names.setting(BOT_PATH).await,
             git,
             names,
             command,
@@ -116,7 +120,7 @@ impl Folder {
     pub(super) async fn code(&self) -> Result<FolderCode, String> {
         let head = self.head().await?;
         let (passed, previous) = self.passed_and_previous(&head).await;
-        let build = self.git.setting(&self.names.key(PASSED_BUILD)).await;
+        let build = self.names.setting(PASSED_BUILD).await;
         let is_finished = build.as_ref() == Some(&self.command)
             && !self.names.may_be_shared()
             && passed == head
@@ -185,8 +189,8 @@ impl Folder {
         self.checkout.settle()?;
         self.note(PREVIOUS, previous.as_ref()).await?;
         self.note(PASSED, Some(&release.commit)).await?;
-        self.git.replace_settings(&self.names.key(BOT_PATH), self.bot_path.as_slice()).await?;
-        self.git.replace_settings(&self.names.key(PASSED_BUILD), &[&self.command]).await
+        self.names.replace_settings(BOT_PATH, self.bot_path.as_slice()).await?;
+        self.names.replace_settings(PASSED_BUILD, &[&self.command]).await
     }
 
     async fn passed_and_previous(&self, head: &Commit) -> (Commit, Option<Commit>) {
@@ -194,7 +198,7 @@ impl Folder {
         let Some(passed) = self.noted(PASSED).await else {
             let passed = self.deployed.as_ref().unwrap_or(head).clone();
             // Under version 0.6.0, this folder may have used the plain names.
-            let plain = async |name| self.git.resolve(&Names::plain().reference(name)).await;
+            let plain = async |name| self.git.resolve(&self.names.plain().reference(name)).await;
             let has_used_them = plain(PASSED).await.as_ref() == Some(&passed);
             return (passed, if has_used_them { plain(PREVIOUS).await } else { None });
         };
@@ -220,7 +224,7 @@ impl Folder {
         if self.names.may_be_shared() || self.has_deployed_other(&passed) {
             self.note(BUILT, None).await?;
         }
-        self.names.claim(&self.git).await?;
+        self.names.claim().await?;
         let noted = self.noted(PASSED).await;
         // At the first run, the folder is taken to be built. After a force push, only this shows that `HEAD` was pushed.
         if noted.is_none() {
@@ -277,5 +281,18 @@ impl Folder {
 
     async fn note(&self, name: &str, commit: Option<&Commit>) -> Result<(), String> {
         self.git.set_ref(&self.names.reference(name), commit).await
+    }
+}
+
+/// The command that has last passed in this folder. It is empty if none has.
+async fn last_build(git: &Git, names: &Names) -> Result<String, String> {
+    if let Some(command) = names.setting(PASSED_BUILD).await {
+        return Ok(command);
+    }
+    match shared_notes::without_owner(git, PASSED_BUILD).await.first() {
+        Some(command) => Err(format!(
+            "an earlier version has noted the build {command:?} for all worktrees of this clone; name this one's with --build"
+        )),
+        None => Ok(String::new()),
     }
 }

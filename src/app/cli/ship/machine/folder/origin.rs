@@ -8,7 +8,9 @@ use crate::app::cli::ship::{
     protocol::{Commit, Revision},
 };
 
-const FETCH: [&str; 5] = ["fetch", "--quiet", "--force", "--prune", "--tags"];
+/// Submodules are fetched after the checkout, because the commit may change their addresses.
+const FETCH: [&str; 6] =
+    ["fetch", "--quiet", "--force", "--prune", "--tags", "--no-recurse-submodules"];
 
 /// What a plain clone fetches. A shallow one has only one branch.
 const ALL_BRANCHES: &str = "+refs/heads/*:refs/remotes/origin/*";

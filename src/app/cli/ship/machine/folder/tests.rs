@@ -65,7 +65,15 @@ impl Clones {
         self.open_at("", Some(BUILD)).await
     }
 
-    async fn open_at(&self, folder: &str, command: Option<&str>) -> Folder {
+    pub(super) async fn open_at(&self, folder: &str, command: Option<&str>) -> Folder {
+        self.try_open_at(folder, command).await.unwrap()
+    }
+
+    pub(super) async fn try_open_at(
+        &self,
+        folder: &str,
+        command: Option<&str>,
+    ) -> Result<Folder, String> {
         let build = BuildSettings {
             command: command.unwrap_or_default().to_owned(),
             is_chosen: command.is_some(),
@@ -75,33 +83,37 @@ impl Clones {
         // The child of another test has the earlier lock's file until it has started its program.
         let patience = build.limit;
         let opened = Folder::open(self.path(folder), build, patience, Reporter::unheard()).await;
-        let mut folder = opened.unwrap();
+        let mut folder = opened?;
         if let Some(commit) = &self.deployed {
             folder.note_deployed(commit, false).await;
         }
-        folder
+        Ok(folder)
     }
 
     /// Takes the steps of a run that passes.
-    async fn ship_in(&self, mut folder: Folder, revision: Revision) -> Result<(), String> {
+    pub(super) async fn ship_in(
+        &self,
+        mut folder: Folder,
+        revision: Revision,
+    ) -> Result<(), String> {
         let previous = Some(folder.code().await?.passed);
         let commit = folder.fetch(&revision).await?;
         folder.install(&commit).await?;
         folder.accept(&Release { commit, previous }).await
     }
 
-    async fn ship(&self) -> Result<(), String> {
+    pub(super) async fn ship(&self) -> Result<(), String> {
         self.ship_in(self.open().await, Revision::Upstream).await
     }
 
-    async fn roll_back(&self) {
+    pub(super) async fn roll_back(&self) {
         let folder = self.open().await;
         let previous = folder.code().await.unwrap().previous.unwrap();
         self.ship_in(folder, Revision::Exactly(previous)).await.unwrap();
     }
 
     /// Installs the newest commit, runs this script as its trial, and goes back.
-    async fn fail(&self, trial: &str) {
+    pub(super) async fn fail(&self, trial: &str) {
         let mut folder = self.open().await;
         let commit = folder.fetch(&Revision::Upstream).await.unwrap();
         let _ = folder.install(&commit).await;
@@ -110,7 +122,7 @@ impl Clones {
     }
 
     #[track_caller]
-    fn assert_has(&self, version: &str, files: &[(&str, &str)]) {
+    pub(super) fn assert_has(&self, version: &str, files: &[(&str, &str)]) {
         for (path, text) in [("version", version), ("built", version)].iter().chain(files) {
             assert_eq!(self.read(path).as_deref(), Some(*text), "{path}");
         }
