@@ -138,6 +138,19 @@ describe('the scripts are loaded', { concurrency: 4 }, () => {
     for (const script of scripts) assert.match(await shell(stage, script), /ws:\/\/.*own/, script);
   });
 
+  it('if a task runner passes only NODE_OPTIONS and PATH on, which have no secret', async (test) => {
+    const stage = await arrange(test);
+    const runner = 'env -i NODE_OPTIONS="$NODE_OPTIONS" PATH="$PATH"';
+    const commands = [`${process.execPath} ask.cjs`, `${process.execPath} fork.cjs`, 'python3 ask.py', ...rare('bun ask.cjs')];
+
+    for (const command of commands) {
+      const output = await shell(stage, `${runner} ${command}`);
+
+      assert.match(output, /ws:\/\//, command);
+      assert.ok(!output.includes(TOKEN), command);
+    }
+  });
+
   it('beside the NODE_OPTIONS of an --env-file, unless the variable is set too', async (test) => {
     const stage = await arrange(test);
     writeFileSync(join(stage.folder, 'my options'), '# Options\r\nNODE_OPTIONS="--title=own"\r\n');

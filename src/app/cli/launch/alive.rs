@@ -17,7 +17,7 @@ use rustix::{
 use crate::app::cli::CommandFailure;
 use apolo_base::config::Environment;
 
-const VARIABLE: &str = "APOLO_ALIVE_DIR";
+pub(super) const VARIABLE: &str = "APOLO_ALIVE_DIR";
 
 /// A process whose file is older counts as hung.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

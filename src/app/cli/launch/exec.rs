@@ -118,7 +118,8 @@ async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
     let mut signals = caught(&kinds).map_err(|error| not_started(&error))?;
     // Under `nohup`, a logout must not reach the bot.
     let terminal = if is_under_nohup() { TerminalWatch::start() } else { None };
-    let mut process = bot.process_with(&[]).spawn().map_err(|error| not_started(&error))?;
+    let mut process =
+        bot.process_with(&[], Vec::new()).spawn().map_err(|error| not_started(&error))?;
     // In a group that another process leads, the bot's children can't be told from the others. `getpgrp` has no
     // answer if that process is outside the container. All processes end with PID 1 anyway.
     let leads_group = !getpid().is_init() && test_kill_process_group(getpid()).is_ok();

@@ -55,7 +55,7 @@ use apolo_base::config::{Environment, GATEWAY_URL_VARIABLE};
 use apolo_base::system::processes::own_program_link;
 use commits::StartCommits;
 use sandbox::SandboxEntry;
-use scripts::Scripts;
+use scripts::{ScriptVariable, Scripts};
 use supervise::RunningReports;
 
 /// A bot's command, and the scripts that send it to a node.
@@ -72,6 +72,7 @@ pub(super) struct BotCommand {
     commits: StartCommits,
     /// This program. Its path is read early, because an update may replace the file.
     apolo: PathBuf,
+    /// These may be secret, so they get no copy in `NODE_OPTIONS`.
     variables: Vec<(String, OsString)>,
     pub(super) sandbox: Option<SandboxEntry>,
 }
@@ -90,14 +91,10 @@ impl BotCommand {
             ))
             .help("Set TMPDIR to a directory that this user may write to.")
         })?;
-        let mut variables = scripts.variables(&own);
         // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.
         let token = own.raw("DISCORD_TOKEN").and_then(std::ffi::OsStr::to_str);
-        variables.extend(token.map(|token| ("DISCORD_TOKEN", token.trim().into())));
-        variables.push((GATEWAY_URL_VARIABLE, gateway.as_str().into()));
-        variables.push(("APOLO_REPORTS", reports.path().into()));
         let variables =
-            variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+            Vec::from_iter(token.map(|token| ("DISCORD_TOKEN".to_owned(), token.trim().into())));
         Ok(Self {
             words,
             gateway,
@@ -131,7 +128,7 @@ impl BotCommand {
     }
 
     /// The process, not started yet. It ends with the thread that starts it, so don't use a blocking task.
-    fn process_with(&self, flags: &[&str]) -> Command {
+    fn process_with(&self, flags: &[&str], mut told: Vec<ScriptVariable>) -> Command {
         self.scripts.restore();
         let folder = bot_folder();
         let own = Environment::of_process();
@@ -149,7 +146,13 @@ impl BotCommand {
         }
         process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags);
         process.args(self.sandbox.iter().flat_map(SandboxEntry::flags)).arg("--");
-        process.env("APOLO_EXECUTABLE", apolo);
+        told.extend([
+            (GATEWAY_URL_VARIABLE, self.gateway.as_str().into()),
+            ("APOLO_REPORTS", self.reports.path().into()),
+            ("APOLO_EXECUTABLE", apolo.into()),
+        ]);
+        told.extend(own.raw(alive::VARIABLE).map(|folder| (alive::VARIABLE, folder.into())));
+        process.envs(self.scripts.variables(&own, &told)).envs(told);
         if folder.is_absolute() {
             process.current_dir(folder);
         }

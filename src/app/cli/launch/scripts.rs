@@ -18,6 +18,7 @@ use std::{
 };
 
 use rustix::process::geteuid;
+use url::form_urlencoded;
 use uuid::Uuid;
 
 use super::parts;
@@ -29,6 +30,9 @@ use apolo_base::log::warn;
 /// The script for Node.js, Bun and Deno.
 const PRELOAD: &str = "preload.cjs";
 
+/// Begins the copy of apolo's variables in `NODE_OPTIONS`. No package has such a condition, so the option has no effect.
+const COPY_OPTION: &str = "--conditions=apolo:";
+
 /// Python runs this file of a virtual environment at each start. It does nothing unless apolo has started the process.
 const PATH_FILE: &str = "# Written by apolo, for start scripts that replace PYTHONPATH. It has no effect without apolo.
 import os, sys; sys.flags.ignore_environment or 'APOLO_SCRIPTS' in os.environ and sys.path.insert(0, os.environ['APOLO_SCRIPTS'])
@@ -39,6 +43,9 @@ const RESTORE_EVERY: Duration = Duration::from_secs(1);
 
 /// Other users may read the files, because a bot's command may change its user.
 const MODE: u32 = 0o755;
+
+/// A variable that tells the scripts about the node or the start. Tools may show `NODE_OPTIONS`, so it must be no secret.
+pub(super) type ScriptVariable = (&'static str, OsString);
 
 /// The installed scripts.
 #[derive(Debug)]
@@ -82,11 +89,21 @@ impl Scripts {
     }
 
     /// The variables that load the scripts, ahead of the user's own. Deno reads `NODE_OPTIONS` too.
-    pub(super) fn variables(&self, own: &Environment) -> Vec<(&'static str, OsString)> {
+    ///
+    /// `NODE_OPTIONS` also gets a copy of `told`, because turbo passes it on, and Deno shows it without a permission.
+    pub(super) fn variables(
+        &self,
+        own: &Environment,
+        told: &[ScriptVariable],
+    ) -> Vec<(&'static str, OsString)> {
         let preload = self.folder.join(PRELOAD).to_string_lossy().replace('\\', r"\\");
         let require = format!("--require \"{}\"", preload.replace('"', "\\\""));
+        let copy = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(told.iter().map(|(name, value)| (name, value.to_string_lossy())))
+            .finish();
+        let options = format!("{COPY_OPTION}{copy} {require}");
         vec![
-            before_own(own, "NODE_OPTIONS", &require, " "),
+            before_own(own, "NODE_OPTIONS", &options, " "),
             before_own(own, "PYTHONPATH", &self.folder, ":"),
             // As one word, because Bun takes the first word without a dash for its command.
             before_own(
@@ -95,7 +112,7 @@ impl Scripts {
                 require.replacen("--require \"", "\"--preload=", 1),
                 " ",
             ),
-            ("APOLO_NODE_OPTION", require.into()),
+            ("APOLO_NODE_OPTION", options.into()),
             ("APOLO_SCRIPTS", self.folder.clone().into()),
         ]
     }
@@ -236,9 +253,11 @@ mod tests {
     fn the_users_own_options_and_path_follow_the_scripts() {
         let own = [("NODE_OPTIONS", "--require \"a b.js\""), ("PYTHONPATH", "/own")];
 
-        let set = at("/my tmp").variables(&own.into_iter().collect());
+        let set = at("/my tmp").variables(&own.into_iter().collect(), &[("A", "b \"&".into())]);
 
-        assert_eq!(set[0].1, r#"--require "/my tmp/preload.cjs" --require "a b.js""#);
+        let options =
+            r#"--conditions=apolo:A=b+%22%26 --require "/my tmp/preload.cjs" --require "a b.js""#;
+        assert_eq!(set[0].1, options);
         assert_eq!(set[1].1, "/my tmp:/own");
         assert_eq!(set[2].1, r#""--preload=/my tmp/preload.cjs""#);
     }

@@ -1,6 +1,15 @@
 #!/bin/sh
 # Stands in for node, python and the like on a bot's PATH. A start script may have replaced the variables that load
 # apolo's scripts, as in `NODE_OPTIONS=--enable-source-maps node bot.js`. This completes them, and runs the real program.
+
+# A task runner such as turbo passes only NODE_OPTIONS on. The scripts restore the other variables from it.
+if [ -z "$APOLO_SCRIPTS" ]; then
+  case $NODE_OPTIONS in *--conditions=apolo:*/preload.cjs\"*)
+    apolo_rest=${NODE_OPTIONS#*--conditions=apolo:}
+    export APOLO_SCRIPTS="${0%/bin/*}" APOLO_NODE_OPTION="--conditions=apolo:${apolo_rest%%/preload.cjs\"*}/preload.cjs\""
+  esac
+fi
+
 if [ -n "$APOLO_SCRIPTS" ]; then
   case $NODE_OPTIONS in *"$APOLO_NODE_OPTION"*) ;; *) export NODE_OPTIONS="$APOLO_NODE_OPTION $NODE_OPTIONS" ;; esac
   case $BUN_OPTIONS in *"$APOLO_SCRIPTS"*) ;; *) export BUN_OPTIONS="\"--preload=${APOLO_NODE_OPTION#*\"} $BUN_OPTIONS" ;; esac

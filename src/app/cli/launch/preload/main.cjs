@@ -7,7 +7,7 @@
 const { markFirstProcess, passOnToChildren } = require('./children.cjs');
 const { connections } = require('./connections.cjs');
 const { adaptEmitters } = require('./emitters.cjs');
-const { node } = require('./environment.cjs');
+const { node, restoreVariables } = require('./environment.cjs');
 const { adaptEris } = require('./eris.cjs');
 const { announceExit } = require('./exits.cjs');
 const { followFailures } = require('./failures.cjs');
@@ -18,6 +18,7 @@ const { followSignalListeners } = require('./signals.cjs');
 const { followClientThread } = require('./threads.cjs');
 
 if (node) {
+  restoreVariables();
   followPorts();
   markFirstProcess();
   redirectHttp();

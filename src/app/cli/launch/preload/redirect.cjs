@@ -8,7 +8,7 @@ const { urlToHttpOptions } = require('node:url');
 const threads = require('node:worker_threads');
 const { reportConnection } = require('./children.cjs');
 const { followEvents } = require('./connections.cjs');
-const { isNodeJs, node, parse, variable } = require('./environment.cjs');
+const { isNodeJs, isPermitted, node, parse, variable } = require('./environment.cjs');
 const { answerHello, hasKnownClient, starts } = require('./readiness.cjs');
 const { notePost, report, reportLife, reportOfProcess } = require('./reports.cjs');
 const { nameClient } = require('./threads.cjs');
@@ -17,6 +17,8 @@ const { wrap } = require('./wrappers.cjs');
 const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
 const GATEWAY_PATH = /^\/\?(.*&)?v=\d/;
+
+let hasCheckedPermission = false;
 
 function redirectHttp() {
   const modules = { 'http:': require('node:http'), 'https:': require('node:https') };
@@ -116,10 +118,20 @@ function goesToNode(origin, path, isWebSocket) {
   const goes = isWebSocket
     ? isNode || isNodeWithoutPort || GATEWAY_HOST.test(url.hostname)
     : (isNode || REST_HOST.test(url.hostname)) && /^\/api\//.test(path);
+  if (goes) nameMissingPermission();
   if (goes) report(isWebSocket ? 'gateway' : 'rest');
   if (goes && isWebSocket) reportConnection();
   if (goes && isWebSocket && threads.isMainThread) reportLife();
   return goes;
+}
+
+/** A list in Deno's `--allow-net` has Discord's hosts, but not the node. Libraries may hide Deno's own error. */
+function nameMissingPermission() {
+  if (hasCheckedPermission) return;
+  hasCheckedPermission = true;
+  const host = `${node.hostname}:${node.port || (node.protocol === 'https:' ? 443 : 80)}`;
+  if (isPermitted({ name: 'net', host })) return;
+  console.error(`apolo: the bot needs Deno's permission to reach its node: add ${host} to --allow-net, or ${node.hostname} for any port`);
 }
 
 /** Says in the path of a gateway connection who connects, and whether it is starting. A request can pass here twice. */

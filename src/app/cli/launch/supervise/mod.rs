@@ -40,22 +40,24 @@ use tree::ProcessGroup;
 impl Launcher for BotCommand {
     fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
         let ProcessStart { id, shard, node } = start;
-        let mut process = self.process_with(&["--own-session"]);
-        process.env("APOLO_START_ID", id.0.to_string());
+        let mut told = vec![("APOLO_START_ID", id.0.to_string().into())];
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
-            process
-                .envs(node.and_then(OwnBotLink::websocket_url).map(|url| (BOT_URL_VARIABLE, url)));
+            let url = node.and_then(OwnBotLink::websocket_url);
+            told.extend(url.map(|url| (BOT_URL_VARIABLE, url.into())));
         }
+        if let Some(BotShard { index, total }) = shard {
+            told.push(("APOLO_BOT_SHARD", format!("{index}/{total}").into()));
+        }
+        let reports = self.processes.add().ok();
+        told.extend(reports.as_ref().map(|folder| ("APOLO_PROCESS_REPORTS", folder.path().into())));
+        let mut process = self.process_with(&["--own-session"], told);
         if let Some(BotShard { index, total }) = shard {
             process.envs([
                 ("SHARD_ID", index.to_string()),
                 ("SHARDS", format!("[{index}]")),
                 ("SHARD_COUNT", total.to_string()),
-                ("APOLO_BOT_SHARD", format!("{index}/{total}")),
             ]);
         }
-        let reports = self.processes.add().ok();
-        process.envs(reports.as_ref().map(|reports| ("APOLO_PROCESS_REPORTS", reports.path())));
         let reads_input = shard.is_none_or(|shard| shard.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
         let capture = node.and_then(|node| {
