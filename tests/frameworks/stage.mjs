@@ -48,7 +48,8 @@ export class Stage {
     await this.until('the simulator listens', () => this.truth().catch(() => false));
   }
 
-  async startNode(more = {}) {
+  /** With a `command`, the node runs it in the bot's home folder. */
+  async startNode(more = {}, { command, variables } = {}) {
     const { discord, gateway, http, quic } = this.ports;
     const settings = {
       'data-dir': join(this.folder, 'data'),
@@ -62,7 +63,9 @@ export class Stage {
       intents: 'ALL',
       ...more,
     };
-    this.start('node', ['run', ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`)]);
+    const args = ['run', ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`)];
+    if (command) this.start('node', [...args, '--', ...command], variables, { cwd: this.folder });
+    else this.start('node', args);
     const ask = () => fetch(`http://127.0.0.1:${gateway}/api/v10/gateway`);
     await this.until('the node accepts bots', async () => (await ask().catch(() => undefined))?.ok);
   }
@@ -92,6 +95,11 @@ export class Stage {
     await this.until(`the ${name} ends`, () => (started.child.exitCode ?? started.child.signalCode) !== null);
     await this.kill(name);
     return { status: started.child.exitCode, output: started.output };
+  }
+
+  /** Signals only the process itself. */
+  signal(name, signal) {
+    this.#running.get(name).child.kill(signal);
   }
 
   /** Sends SIGKILL to `bot`, `node` or `discord`, and to all processes that it has started. */

@@ -438,7 +438,7 @@ async fn doctor_predicts_that_a_start_refuses_changed_intents() {
 }
 
 #[test]
-#[ignore = "installs Bun, Deno and pm2, and takes minutes"]
+#[ignore = "installs Bun, Deno, pm2 and turbo, and takes minutes"]
 fn bots_behave_as_they_do_alone_in_the_rarer_cases_too() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks/run");
     let mut run = std::process::Command::new(script);

@@ -29,6 +29,7 @@ const PRELOAD: &[Part] = parts!["preload":
     "eris.cjs",
     "managers.cjs",
     "emitters.cjs",
+    "pm2.cjs",
     "ports.cjs",
     "main.cjs",
 ];

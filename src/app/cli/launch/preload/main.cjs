@@ -11,6 +11,7 @@ const { node, restoreVariables } = require('./environment.cjs');
 const { adaptEris } = require('./eris.cjs');
 const { announceExit } = require('./exits.cjs');
 const { followFailures } = require('./failures.cjs');
+const { adaptPm2 } = require('./pm2.cjs');
 const { followPorts } = require('./ports.cjs');
 const { redirectGlobals, redirectHttp } = require('./redirect.cjs');
 const { report } = require('./reports.cjs');
@@ -26,6 +27,7 @@ if (node) {
   else followClientThread();
   adaptEmitters();
   adaptEris();
+  adaptPm2();
   announceExit(connections);
   followFailures();
   followSignalListeners();

@@ -7,6 +7,7 @@
 //! | `listens-PORT` | has bound this TCP port |
 //! | `refused-PORT` | has found the port in use |
 //! | `bot-PID` | has connected to the gateway, or is a sharding manager |
+//! | `manager-PID` | restarts its descendants, and stops them at its own signal, as `pm2-runtime` does |
 //! | `handles-PID` | ends in order at a certain signal. This file is not empty: it names a [`HandledSignal`] |
 //! | `differs-PID` | has one handler for SIGINT and another for SIGTERM, if this file says `yes` |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
@@ -93,6 +94,11 @@ impl ProcessReports {
     /// Whether the process with this id has logged in, or is a sharding manager.
     pub(super) fn is_bot(&self, id: i32) -> bool {
         self.has(&format!("bot-{id}"))
+    }
+
+    /// Whether the process with this id restarts and stops its descendants.
+    pub(super) fn is_manager(&self, id: i32) -> bool {
+        self.has(&format!("manager-{id}"))
     }
 
     /// `None` if it has no scripts, or treats both signals alike.

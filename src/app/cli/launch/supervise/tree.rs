@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 
 use super::{
     output::PassedOutput,
-    recipients::Recipients,
+    recipients::{Recipients, groups_of_bot},
     reports::ProcessReports,
     signals::bot_groups,
     terminal::{TerminalUse, is_in_background},
@@ -56,6 +56,7 @@ impl ProcessGroup {
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let group = group.expect("a process that was not waited for has an id");
         bot_groups().push(group);
+        let tether = GroupTether::with_bot(group, reports.as_deref().map(ProcessReports::path));
         Ok(Self {
             child,
             group,
@@ -64,7 +65,7 @@ impl ProcessGroup {
             reports,
             terminal,
             output: PassedOutput::default(),
-            _tether: GroupTether::of(group),
+            _tether: tether,
         })
     }
 }
@@ -134,6 +135,15 @@ impl LaunchedProcess for ProcessGroup {
     fn signal(&mut self, signal: Signal) {
         if signal == Signal::KILL {
             self.detached.iter().for_each(|process| process.signal(signal));
+        }
+        // A task runner can't pass these on to the groups that it has made.
+        if matches!(signal, Signal::KILL | Signal::STOP | Signal::CONT)
+            && let Some(reports) = &self.reports
+        {
+            let groups = groups_of_bot(&family(self.id()), reports).into_iter();
+            for group in groups.filter_map(|group| Pid::from_raw(group.cast_signed())) {
+                let _ = kill_process_group(group, signal);
+            }
         }
         // A very young process has not begun its session yet.
         if kill_process_group(self.group, signal).is_err() && self.child.id().is_some() {
