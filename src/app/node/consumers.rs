@@ -21,11 +21,11 @@ pub(super) struct BotPort {
     pub(super) consumers: Consumers,
 }
 
-/// The part that the API shows.
+/// The part that the API shows, and the supervisor uses.
 #[derive(Clone, Debug)]
 pub(super) struct ShownPort {
     address: PortAddress,
-    consumers: Consumers,
+    pub(super) consumers: Consumers,
 }
 
 /// The token that consumers must present. Must be called after the data directory is open, because the token may be

@@ -5,10 +5,10 @@ use std::{
     sync::Arc, time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
-    BotOutput, DiscordLogins, LastCall, Node, consumers::ShownPort, copy_signs::CopySigns,
+    BotOutput, DiscordLogins, LastCall, Node, StartId, consumers::ShownPort, copy_signs::CopySigns,
     monitors::health::bot_name,
 };
 use apolo_base::data_dir::BOT_WAS_READY;
@@ -137,9 +137,16 @@ impl OwnBotLink {
         self.http.now()
     }
 
-    /// Where the WebSocket API is now.
-    pub(crate) fn websocket_url(&self) -> Option<String> {
-        self.bot_port.as_ref().map(ShownPort::url)
+    /// Where the WebSocket API is now, for the processes of this start.
+    pub(crate) fn websocket_url(&self, start: StartId) -> Option<String> {
+        self.bot_port.as_ref().map(|port| format!("{}?apolo_start={}", port.url(), start.0))
+    }
+
+    /// Notes that a start is about to get its signal, so that its jobs count no loss.
+    pub(crate) fn expect_end(&self, start: StartId, began: Instant, stop_timeout: Duration) {
+        if let Some(port) = &self.bot_port {
+            port.consumers.expect_end(start.0, began, stop_timeout);
+        }
     }
 
     /// The bot's name, once a shard of this node is ready.

@@ -34,6 +34,8 @@ pub(super) struct StartedProcess {
     /// Whether it has been ready as the copy's running process.
     pub(super) was_ready: bool,
     pub(super) has_passed: bool,
+    /// Whether it has ended without being asked to.
+    pub(super) has_exited: bool,
     /// How often its trial has begun.
     pub(super) trials: usize,
     /// Set once the process is told to end.
@@ -76,6 +78,7 @@ impl StartedProcess {
             let silent_for = self.life.observe(self.claims.observation(), Instant::now());
             self.silence.send_replace(self.life.silent_for());
             if let Some(status) = status {
+                self.has_exited = true;
                 return Err(ProcessEnd::Exited(status));
             }
             if let Some(silent_for) = silent_for {
@@ -116,6 +119,10 @@ impl StartedProcess {
     /// Ends a process that has no events to finish, or can't finish them.
     pub(super) async fn end(&mut self, signal: Signal) {
         self.bar = self.claims.bar();
+        // One of its jobs may be the cause of a crash or a hang.
+        if !self.has_exited && !self.life.is_hung() {
+            self.claims.expect_end(self.started_at, self.tree.stop_timeout);
+        }
         // A blocked process can't end its own children.
         let silent_since = self.claims.observation().unanswered_since;
         if self.life.is_hung() || silent_since.is_some_and(|since| since.elapsed() >= FINISHES_FOR)

@@ -223,6 +223,13 @@ impl ProcessClaims {
             .for_each(|node| node.connections.note_signal(self.start.shard, Instant::now()));
     }
 
+    /// The process is about to get its signal, so no job has crashed it.
+    pub(super) fn expect_end(&self, started_at: Instant, stop_timeout: Duration) {
+        if let Some(node) = &self.node {
+            node.expect_end(self.start.id, started_at, stop_timeout);
+        }
+    }
+
     /// Tells the status whether the process has outlasted `--stop-timeout`.
     pub(super) fn show_late_end(&self, is_late: bool) {
         if let Some(node) = &self.node {

@@ -206,6 +206,7 @@ impl Supervision {
             bypass,
             was_ready: false,
             has_passed: false,
+            has_exited: false,
             trials: 0,
             bar: None,
             has_unproved_code: self.has_unproved_code,

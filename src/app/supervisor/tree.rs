@@ -26,7 +26,7 @@ pub(super) struct ProcessTree {
     pub(super) process: Box<dyn LaunchedProcess>,
     /// Replaces each signal that asks them to end.
     stop_signal: Option<Signal>,
-    stop_timeout: Duration,
+    pub(super) stop_timeout: Duration,
     /// Set once the bot has been asked to end.
     ends_by: Option<Instant>,
     /// Set once it has got its second signal.

@@ -3,15 +3,20 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use futures_util::future::{BoxFuture, FutureExt as _};
-use tokio::sync::{
-    mpsc::{self, error::TrySendError},
-    watch,
+use tokio::{
+    sync::{
+        mpsc::{self, error::TrySendError},
+        watch,
+    },
+    time::Instant,
 };
 
 use super::{
+    asked_ends::AskedEnds,
     guilds::{Introduction, SentGuilds},
     memory::{MemoryBudget, ReservedMemory},
     outgoing,
@@ -35,6 +40,7 @@ struct ConsumersState {
     memory_budget: MemoryBudget,
     /// Changes when the shards have to offer their guilds again.
     rounds: watch::Sender<u64>,
+    asked_ends: Mutex<AskedEnds>,
 }
 
 /// A frame that is to be sent to a consumer.
@@ -70,7 +76,8 @@ impl Consumers {
         let lines = Mutex::default();
         let memory_budget = MemoryBudget::default();
         let rounds = watch::Sender::new(0);
-        Self(Arc::new(ConsumersState { groups, lines, memory_budget, rounds }))
+        let asked_ends = Mutex::default();
+        Self(Arc::new(ConsumersState { groups, lines, memory_budget, rounds, asked_ends }))
     }
 
     /// The groups that get the node's events.
@@ -87,6 +94,16 @@ impl Consumers {
     /// Updates the metrics.
     pub fn publish(&self) {
         self.0.groups.publish();
+    }
+
+    /// Notes that a start of the bot's command is about to get its signal, so that its jobs count no loss.
+    #[doc(hidden)]
+    pub fn expect_end(&self, start: u64, began: Instant, stop_timeout: Duration) {
+        self.asked_ends().add(start, began, stop_timeout, Instant::now());
+    }
+
+    pub(super) fn asked_ends(&self) -> MutexGuard<'_, AskedEnds> {
+        self.0.asked_ends.lock().unpoisoned()
     }
 
     pub(super) fn pool(&self) -> MutexGuard<'_, Pool> {

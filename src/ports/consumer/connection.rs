@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_websockets::{CloseCode, Config, Limits, Message, ServerBuilder, WebSocketStream};
 
 use super::{
+    asked_ends::ConsumerProcess,
     bot::{ConsumerLine, OutgoingFrame},
     calls::Calls,
     guilds::SentGuilds,
@@ -79,6 +80,7 @@ pub(super) struct ConsumerConnection<'a> {
     pub(super) asked: JoinSet<()>,
     /// The guilds that were sent to the consumer.
     pub(super) known: Arc<SentGuilds>,
+    process: ConsumerProcess,
     inbox: Option<mpsc::Receiver<OutgoingFrame>>,
 }
 
@@ -100,6 +102,7 @@ impl<'a> ConsumerConnection<'a> {
         hub: &'a ConsumerHub,
         calls: &'a Arc<Calls>,
         workers: &'a Arc<ConsumerWorkers>,
+        process: ConsumerProcess,
     ) -> Self {
         let (outbox, inbox) = mpsc::channel(OUTBOX_MAX);
         let id = hub.consumers.next_id();
@@ -121,6 +124,7 @@ impl<'a> ConsumerConnection<'a> {
             asks: Arc::new(Semaphore::new(ASKS_MAX)),
             asked: JoinSet::new(),
             known,
+            process,
             inbox: Some(inbox),
         }
     }
@@ -207,7 +211,8 @@ impl Drop for ConsumerConnection<'_> {
         // The consumer is removed from `lines` last. Until then, code that looks it up finds that its shards belong to
         // others.
         self.calls.leave(self.id);
-        self.workers.leave(self.id);
+        let is_asked_for = self.hub.consumers.asked_ends().explain(self.process, Instant::now());
+        self.workers.leave(self.id, is_asked_for);
         self.hub.consumers.pool().leave(self.id, Instant::now());
         self.hub.consumers.lines().remove(&self.id);
         self.hub.consumers.introduce_again();

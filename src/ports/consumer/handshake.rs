@@ -41,6 +41,12 @@ pub(super) fn check<B>(request: &Request<B>, token: &Token) -> Result<String, Up
     }
 }
 
+/// The start of the bot's command that the URL names, as `APOLO_BOT_URL` does in a process that apolo has started.
+pub(super) fn start_of<B>(request: &Request<B>) -> Option<u64> {
+    let mut parameters = request.uri().query()?.split('&');
+    parameters.find_map(|parameter| parameter.strip_prefix("apolo_start="))?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,6 +74,14 @@ mod tests {
         let accepted = check(&request(PATH, RIGHT), &token);
 
         assert_eq!(accepted.as_deref(), Ok("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
+    }
+
+    #[test]
+    fn the_url_may_name_the_start_of_the_bots_command() {
+        let named = request("/bot/v1?apolo_start=7", RIGHT);
+
+        assert!(check(&named, &Token::parse("s3cret").unwrap()).is_ok());
+        assert_eq!([start_of(&named), start_of(&request(PATH, RIGHT))], [Some(7), None]);
     }
 
     #[test]

@@ -25,6 +25,7 @@
 //!
 //! Each text frame is one JSON object with a `type`. `docs/websocket-api.md` lists them.
 
+mod asked_ends;
 mod asks;
 mod bot;
 mod calls;

@@ -12,12 +12,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
+    time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use super::handshake::PATH;
 use super::{
     Consumers,
+    asked_ends::ConsumerProcess,
     calls::Calls,
     connection::{self, ConsumerConnection},
     handshake, traffic,
@@ -172,13 +174,15 @@ fn admit(shared: &Arc<SharedServer>, mut request: Request<Incoming>) -> Response
             "256 consumers are connected, which is the maximum",
         );
     };
+    let process =
+        ConsumerProcess { start: handshake::start_of(&request), connected_at: Instant::now() };
     let upgrade = hyper::upgrade::on(&mut request);
     let server = Arc::clone(shared);
     shared.tasks.spawn(async move {
         let Some(NodeServices { hub, calls, workers }) = server.services.get() else { return };
         if let Ok(upgraded) = upgrade.await {
             let socket = connection::socket(TokioIo::new(upgraded));
-            ConsumerConnection::new(hub, calls, workers).run(socket, &server.stop).await;
+            ConsumerConnection::new(hub, calls, workers, process).run(socket, &server.stop).await;
         }
         drop(place);
     });

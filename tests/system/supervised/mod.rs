@@ -2,6 +2,7 @@
 
 mod as_alone;
 mod deploys;
+mod jobs;
 mod life;
 mod other_languages;
 mod output;

@@ -38,7 +38,8 @@ async fn default_ports_give_way_to_the_bot() {
     let Some((bot, _line)) = isolated(&script).await else { return };
 
     bot.says("listens ").await;
-    assert_eq!(bot.reported("listens"), ["ws://127.0.0.1:7431/bot/v1"]);
+    let url = &bot.reported("listens")[0];
+    assert!(url.starts_with("ws://127.0.0.1:7431/bot/v1?apolo_start="), "{url}");
     bot.says("health 200").await;
     bot.says("a bot wants port 3000, so the dashboard is on port 7430").await;
 }

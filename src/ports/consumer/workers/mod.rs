@@ -3,7 +3,8 @@
 //!
 //! - A job goes to a consumer with a free slot. A consumer that is slow, stuck or gone takes no job from the others.
 //! - Retries are those of workers in Rust. The node enforces the time limit of a run.
-//! - When a consumer disconnects, its jobs wait 10 s for its process, which can end them through any node.
+//! - When a consumer disconnects, its jobs wait 10 s for its process, which can end them through any node. They then
+//!   count a loss, unless apolo has asked the process to end.
 //!
 //! A job needs no memory of its own before it is written to its consumer: its data is that of the replicated state.
 //!
@@ -39,7 +40,7 @@ use crate::consumer::{
     traffic,
 };
 use crate::groups::ConsumerId;
-use apolo_base::log::{debug, warn};
+use apolo_base::log::{debug, info, warn};
 use apolo_base::model::Unpoisoned as _;
 use apolo_consensus::state::{
     State,
@@ -138,11 +139,11 @@ impl ConsumerWorkers {
         }
     }
 
-    /// The consumer has disconnected.
-    pub(super) fn leave(self: &Arc<Self>, id: ConsumerId) {
+    /// The consumer has disconnected. `is_asked_for` if apolo is ending its process.
+    pub(super) fn leave(self: &Arc<Self>, id: ConsumerId, is_asked_for: bool) {
         let unsent = {
             let mut known = self.known();
-            let unsent = known.table.leave(id, Instant::now());
+            let unsent = known.table.leave(id, is_asked_for, Instant::now());
             let queues: Vec<_> = known.slots.keys().cloned().collect();
             queues.iter().for_each(|queue| self.show_slots(&mut known, queue));
             unsent
@@ -264,6 +265,15 @@ impl ConsumerWorkers {
             Overdue::TimeLimit => {
                 let failed = Err(worker.too_late());
                 worker.finish(&self.jobs, (*id, *run), job, failed).await.map(drop)
+            }
+            Overdue::AskedToEnd => {
+                info!(
+                    job = %id,
+                    queue = %job.spec.queue,
+                    name = %job.spec.name,
+                    "the bot was stopped while it ran a job, so the job starts again"
+                );
+                self.jobs.end(*id, *run, JobEnd::new(RunEnd::Returned)).await.map(drop)
             }
             Overdue::ConsumerLost => {
                 warn!(

@@ -48,6 +48,8 @@ pub(super) struct TrackedRun {
     time_limit: Option<Instant>,
     /// Until when it waits for a consumer that has disconnected.
     waits_until: Option<Instant>,
+    /// Whether that consumer has disconnected because apolo has asked its process to end.
+    was_asked_to_end: bool,
     /// Told when one of these times has changed, and when the run is over.
     changed: Arc<Notify>,
 }
@@ -66,6 +68,8 @@ pub(super) enum Overdue {
     TimeLimit,
     /// The consumer did not reconnect in time.
     ConsumerLost,
+    /// apolo has ended the consumer's process, as in a deploy.
+    AskedToEnd,
 }
 
 /// The consumers of a node can't work on more queues.
@@ -134,6 +138,7 @@ impl RunTable {
             wake: Arc::clone(&chosen.wake),
             time_limit: None,
             waits_until: None,
+            was_asked_to_end: false,
             changed: Arc::clone(&changed),
         };
         self.runs.insert(run, tracked);
@@ -204,12 +209,14 @@ impl RunTable {
     pub(super) fn overdue(&mut self, run: RunToken, now: Instant) -> Option<(TrackedRun, Overdue)> {
         let tracked = self.runs.get(&run)?;
         let is_over = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        let why = if is_over(tracked.time_limit) {
-            Overdue::TimeLimit
-        } else if is_over(tracked.waits_until) {
-            Overdue::ConsumerLost
-        } else {
+        let why = if !is_over(self.due(run)) {
             return None;
+        } else if tracked.was_asked_to_end {
+            Overdue::AskedToEnd
+        } else if is_over(tracked.time_limit) {
+            Overdue::TimeLimit
+        } else {
+            Overdue::ConsumerLost
         };
         self.cancel(run).map(|tracked| (tracked, why))
     }
@@ -224,6 +231,7 @@ impl RunTable {
         let before = std::mem::replace(&mut tracked.consumer, id);
         tracked.wake = Arc::clone(wake);
         tracked.waits_until = None;
+        tracked.was_asked_to_end = false;
         tracked.changed.notify_one();
         let workers = self.workers.entry(Arc::clone(&queue)).or_default();
         workers.entry(id).or_insert_with(|| QueueWorker::new(wake)).running += 1;
@@ -232,7 +240,12 @@ impl RunTable {
     }
 
     /// The consumer has disconnected. Returns the jobs that it was not sent yet. The others wait for it.
-    pub(super) fn leave(&mut self, id: ConsumerId, now: Instant) -> Vec<TrackedRun> {
+    pub(super) fn leave(
+        &mut self,
+        id: ConsumerId,
+        is_asked_for: bool,
+        now: Instant,
+    ) -> Vec<TrackedRun> {
         self.unsent.remove(&id);
         for workers in self.workers.values_mut() {
             if let Some(it) = workers.get_mut(&id) {
@@ -243,6 +256,7 @@ impl RunTable {
         for (run, tracked) in self.runs.iter_mut().filter(|(_, tracked)| tracked.consumer == id) {
             if tracked.time_limit.is_some() {
                 tracked.waits_until = Some(now + RECONNECT_WITHIN);
+                tracked.was_asked_to_end = is_asked_for;
                 tracked.changed.notify_one();
             } else {
                 unsent.push(*run);

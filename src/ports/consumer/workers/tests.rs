@@ -105,7 +105,7 @@ fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() 
     fixture.told(ONE, now);
     let unsent = fixture.start().unwrap();
 
-    let returned = fixture.table.leave(ONE, now);
+    let returned = fixture.table.leave(ONE, false, now);
     assert_eq!(returned.iter().map(|tracked| tracked.assigned.run).collect::<Vec<_>>(), [unsent]);
     assert_eq!((fixture.start(), fixture.slots()), (None, 2));
     assert!(fixture.table.resume(TWO, kept, &fixture.wake));
@@ -120,6 +120,26 @@ fn the_jobs_of_a_lost_consumer_wait_for_it_and_those_that_it_never_saw_do_not() 
     assert_eq!(overdue(&mut fixture, kept, limit), Some(Overdue::TimeLimit));
     assert_eq!(fixture.told(TWO, now), [JobNews::Cancelled(JobId(kept.0), kept)]);
     assert_eq!(fixture.slots(), 0);
+}
+
+#[test]
+fn after_an_end_that_apolo_has_asked_for_a_job_counts_neither_a_loss_nor_an_attempt() {
+    // In the second case, the time limit ends while the jobs wait.
+    for seconds in [0, 55] {
+        let mut fixture = Fixture::new();
+        let sent = Instant::now();
+        fixture.serve(ONE, 2);
+        let [ended, resumed] = [fixture.start().unwrap(), fixture.start().unwrap()];
+        fixture.told(ONE, sent);
+        let left = sent + Duration::from_secs(seconds);
+
+        fixture.table.leave(ONE, true, left);
+        fixture.table.resume(TWO, resumed, &fixture.wake);
+
+        let mut overdue = |run, at| fixture.table.overdue(run, at).map(|(_, why)| why);
+        assert_eq!(overdue(ended, left + RECONNECT_WITHIN), Some(Overdue::AskedToEnd));
+        assert_eq!(overdue(resumed, sent + Duration::from_mins(1)), Some(Overdue::TimeLimit));
+    }
 }
 
 #[test]

@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BotCommand, silence};
 use crate::app::cli::CommandFailure;
-use crate::app::node::OwnBotLink;
 use crate::app::supervisor::{
     CopyOptions, LaunchedProcess, Launcher, ProcessStart, ProcessUsage, SupervisedBot, Supervisor,
     SupervisorError,
@@ -42,7 +41,7 @@ impl Launcher for BotCommand {
         let ProcessStart { id, shard, node } = start;
         let mut told = vec![("APOLO_START_ID", id.0.to_string().into())];
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
-            let url = node.and_then(OwnBotLink::websocket_url);
+            let url = node.and_then(|node| node.websocket_url(id));
             told.extend(url.map(|url| (BOT_URL_VARIABLE, url.into())));
         }
         if let Some(BotShard { index, total }) = shard {
