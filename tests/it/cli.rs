@@ -108,6 +108,23 @@ fn a_size_may_have_a_fraction() {
 }
 
 #[test]
+fn a_tilde_is_the_home_directory_in_a_flag_a_variable_and_the_settings_file() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("apolo.toml"), "data-dir = '~/data'").unwrap();
+    std::fs::write(home.path().join("token"), "a.b.c").unwrap();
+    let variables =
+        [("HOME", text(home.path())), ("APOLO_CA_DIR", "~/ca"), ("DISCORD_TOKEN_FILE", "~/token")];
+
+    let output =
+        apolo(&["config", "--config=~/apolo.toml", "--join-token-file=~/join"], &variables);
+
+    for name in ["data", "ca", "join", "token"] {
+        let said = stdout(&output) + &stderr(&output);
+        assert!(said.contains(text(&home.path().join(name))), "{name}: {said}");
+    }
+}
+
+#[test]
 fn a_unit_has_the_whole_line_and_no_secret() {
     const TOKEN: &str = "a.token.of-the-bot";
     let folder = tempfile::tempdir().expect("a temporary directory");

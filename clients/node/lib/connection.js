@@ -1,4 +1,5 @@
 import { readFile } from "node:fs/promises";
+import { homedir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
 import { BlockWatch } from "./blocked.js";
@@ -75,7 +76,7 @@ export class Connection {
    */
   constructor({ url, token, tokenFile, log, hasBatches = false }, greet, hear) {
     const { APOLO_BOT_URL, APOLO_BOT_TOKEN, APOLO_BOT_TOKEN_FILE } = process.env;
-    if (!token && !tokenFile) [token, tokenFile] = [APOLO_BOT_TOKEN, APOLO_BOT_TOKEN_FILE];
+    if (!token && !tokenFile) [token, tokenFile] = [APOLO_BOT_TOKEN, APOLO_BOT_TOKEN_FILE?.replace(/^~(?=\/)/, homedir)];
     if (!token && !tokenFile) {
       const help = "set APOLO_BOT_TOKEN, or APOLO_BOT_TOKEN_FILE to the path of bot.token in the node's data directory";
       throw new ApoloError("noToken", help);

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFile } from "node:fs/promises";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { connect as connectSocket, createServer } from "node:net";
+import { tmpdir } from "node:os";
 import { createInterface } from "node:readline";
 import { after, before, test as testWithin } from "node:test";
 import { promisify } from "node:util";
@@ -556,6 +557,17 @@ test("the program in the README runs", async () => {
 
   assert.match(stdout, /^{ '?\w+'?: [\d.]+ }\n$/);
   assert.equal(stderr, "");
+});
+
+test("a tilde in APOLO_BOT_TOKEN_FILE is the home directory, as for the node", async () => {
+  const home = await mkdtemp(`${tmpdir()}/apolo-`);
+  await writeFile(`${home}/token`, node.options.token);
+  const env = { APOLO_BOT_URL: node.options.url, APOLO_BOT_TOKEN_FILE: "~/token", HOME: home };
+
+  const words = ["--input-type=module", "--eval", `import { connect } from "apolo-client"; (await connect()).close();`];
+  const run = promisify(execFile)(process.execPath, words, { cwd: new URL(".", import.meta.url), env, timeout: 20_000 });
+
+  assert.equal((await run.finally(() => rm(home, { recursive: true }))).stderr, "");
 });
 
 test("a client survives the kill -9 of its node", async () => {

@@ -117,7 +117,7 @@ class Connection:
         self._is_leaving = False
         if not token and not token_file:
             token = os.environ.get("APOLO_BOT_TOKEN")
-            token_file = os.environ.get("APOLO_BOT_TOKEN_FILE")
+            token_file = os.path.expanduser(os.environ.get("APOLO_BOT_TOKEN_FILE", ""))
         if not token and not token_file:
             help = "set APOLO_BOT_TOKEN, or APOLO_BOT_TOKEN_FILE to the path of bot.token in the node's data directory"
             raise ApoloError("noToken", help)

@@ -3,10 +3,13 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
 import re
 import sys
+import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from node import Node, free_address
 from websockets.asyncio.server import serve
@@ -467,6 +470,15 @@ asyncio.run(main())"""
         closed = await connect(**self.node.options)
         await closed.close()
         await self.fails(closed.health(), ApoloError, "closed", "the client was closed")
+
+    async def test_a_tilde_in_the_token_files_variable_is_the_home_directory(self) -> None:
+        with tempfile.TemporaryDirectory() as home:
+            Path(home, "token").write_text(self.node.options["token"])
+
+            with mock.patch.dict(os.environ, {"APOLO_BOT_TOKEN_FILE": "~/token", "HOME": home}, clear=True):
+                client = await asyncio.wait_for(connect(self.node.options["url"]), 20)
+
+        await client.close()
 
     async def test_the_program_in_the_readme_runs(self) -> None:
         program = (PACKAGE / "README.md").read_text().split("```python\n")[1].split("```")[0]

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{CommandFailure, output::say};
+use super::{CommandFailure, output::say, values};
 use apolo_base::data_dir::hide_from_git;
 use apolo_base::model::UnixMillis;
 use apolo_consensus::transport::{
@@ -71,7 +71,7 @@ struct Rotate {
 #[derive(clap::Args, Debug)]
 struct Where {
     /// Directory of ca.crt and ca.key; `create` creates it if needed, and overwrites nothing
-    #[arg(long, env = "APOLO_CA_DIR", default_value = "/etc/apolo/ca", value_name = "DIR")]
+    #[arg(long, env = "APOLO_CA_DIR", default_value = "/etc/apolo/ca", value_name = "DIR", value_parser = values::path())]
     ca_dir: PathBuf,
 }
 

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     CommandFailure, client::ApiClient, configure::warn, dev_runs::FlagsOrDev, output::say, replace,
-    stop::AwaitedMachine,
+    stop::AwaitedMachine, values,
 };
 use apolo_base::model::{escaped, whole_millis};
 use apolo_ports::api::{ChangeResult, CopiesView, CopyRow, DeployOptions, StatusView, TroubleKind};
@@ -97,7 +97,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let timeout = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let timeout = values::duration(text)?;
     if (Duration::from_secs(1)..=TIMEOUT_MAX).contains(&timeout) {
         Ok(timeout)
     } else {

@@ -7,7 +7,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use super::CommandFailure;
+use super::{CommandFailure, values};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -18,6 +18,7 @@ Examples:
   apolo install /opt/apolo/apolo")]
 pub(super) struct Arguments {
     /// Path of the copy; a file that is there is replaced
+    #[arg(value_parser = values::path())]
     file: PathBuf,
 }
 

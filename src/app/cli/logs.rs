@@ -7,6 +7,7 @@ use super::{
     configure::warn,
     dev_runs::FlagsOrDev,
     output::{json_line, say_exactly, timestamp},
+    values,
 };
 use apolo_base::model::{UnixMillis, escaped, whole_millis};
 use apolo_ports::api::{LogLine, LogsView};
@@ -40,7 +41,7 @@ pub(super) struct Arguments {
     #[arg(long, short = 'n', visible_alias = "lines", value_name = "COUNT")]
     tail: Option<usize>,
     /// Show only lines that are younger than this, such as 10m
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
     since: Option<Duration>,
     /// Show the time of each line
     #[arg(long, short)]

@@ -7,6 +7,7 @@ use clap::CommandFactory;
 use super::{
     Cli, CommandFailure,
     output::{say, say_bytes},
+    values,
 };
 
 #[derive(clap::Args, Debug)]
@@ -16,7 +17,7 @@ Examples:
   apolo man --dir /usr/share/man/man1        write a page for apolo and each command")]
 pub(super) struct Arguments {
     /// Write a page for every command into this directory
-    #[arg(long)]
+    #[arg(long, value_parser = values::path())]
     dir: Option<PathBuf>,
 }
 

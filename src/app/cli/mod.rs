@@ -57,6 +57,7 @@ mod tether;
 mod tips;
 mod token;
 mod unhalt;
+mod values;
 mod version;
 
 use std::{io::Write, process::ExitCode};

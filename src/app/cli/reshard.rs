@@ -15,6 +15,7 @@ use super::{
     configure::{configure, warn},
     failure::Again,
     output::{say, say_json, thousands},
+    values,
 };
 use apolo_base::config::{ClientFlags, Intents};
 use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardTotal, escaped, whole_millis};
@@ -54,13 +55,13 @@ pub(super) struct Arguments {
     #[arg(long, short, requires = "change")]
     yes: bool,
     /// How long events may pause while handlers finish [default: 2s]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "change")]
+    #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "change")]
     pause_max: Option<Duration>,
     /// Switch although the two sets get different events; the first ones may come twice
     #[arg(long, requires = "change")]
     allow_repeats: bool,
     /// Abort if the new shards have not taken over after this time [default: 30m]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "change")]
+    #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "change")]
     timeout: Option<Duration>,
     /// Close the new shards before they take over
     #[arg(long, conflicts_with_all = ["change", "end_calls"])]

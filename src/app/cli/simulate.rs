@@ -22,6 +22,7 @@ use super::{
     CommandFailure,
     configure::warn,
     output::{say, say_json, thousands},
+    values,
 };
 
 #[derive(clap::Args, Debug)]
@@ -38,7 +39,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "NAME", value_parser = host_name)]
     host_name: Option<String>,
     /// Speak TLS, and write the certificate that bots must trust to this new file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = values::path())]
     tls: Option<PathBuf>,
     /// Number of guilds
     #[arg(long, value_name = "COUNT", default_value_t = 16_000,
@@ -58,7 +59,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     identifies: u32,
     /// How long a session can be resumed after its connection has ended
-    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = values::duration)]
     session_timeout: Duration,
     /// Forget events once a heartbeat or a RESUME has acknowledged them; this is the default
     #[arg(long)]
@@ -91,10 +92,10 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
     /// File with faults and the times at which they happen
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = values::path())]
     scenario: Option<PathBuf>,
     /// Stop after this time
-    #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
     time: Option<Duration>,
     /// At the end, print everything that happened as JSON
     #[arg(long)]

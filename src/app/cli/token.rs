@@ -10,6 +10,7 @@ use super::{
     client::ApiClient,
     configure::configure,
     output::{say, say_json, table},
+    values,
 };
 use apolo_base::config::ClientFlags;
 use apolo_base::model::{TokenId, UnixMillis, whole_millis};
@@ -141,8 +142,7 @@ fn describe(row: &TokenRow, now: UnixMillis) -> Vec<String> {
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
-    let span =
-        humantime::parse_duration(text).map_err(|error| format!("{error}; try 30m or 2h"))?;
+    let span = values::duration(text)?;
     if span.is_zero() || span > TOKEN_LIFETIME_MAX {
         return Err("expected a time above 0 and up to 24h".to_owned());
     }

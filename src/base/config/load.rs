@@ -1,6 +1,6 @@
 //! Reads a [`Config`] from its sources.
 
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use crate::data_dir;
 use crate::model::text;
@@ -51,10 +51,8 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
     };
 
     let mut config = Config::default();
-    let mut unitless = Vec::new();
     for setting in SETTINGS {
         if let Some((text, origin)) = nearest(setting, sources, &texts, &mut errors) {
-            unitless.extend(without_unit(setting, &text, &origin));
             match set(setting, &mut config, &text) {
                 Ok(()) => drop(config.origins.insert(setting.key, origin)),
                 Err(invalid) => {
@@ -88,7 +86,6 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
 
     if errors.is_empty() {
         let mut warnings = warnings(&config, environment);
-        warnings.extend(unitless);
         warnings.extend(place(&mut config));
         Ok(Loaded { config, warnings })
     } else {
@@ -105,34 +102,21 @@ fn set(setting: &Setting, config: &mut Config, text: &str) -> Result<(), Invalid
     })
 }
 
-/// Warns of a time without a unit, unless the setting is known to be in milliseconds.
-fn without_unit(setting: &Setting, text: &str, origin: &Origin) -> Option<String> {
-    const IN_MILLISECONDS: [&str; 3] =
-        ["health-check-interval", "shard-timeout", "shard-spawn-delay"];
-    let needs_unit = setting.placeholder == "TIME" && !IN_MILLISECONDS.contains(&setting.key);
-    if !needs_unit {
-        return None;
-    }
-    let number: u64 = text.split(" #").next()?.trim().parse().ok()?;
-    let key = setting.key;
-    let span = Duration::from_millis(number);
-    Some(format!(
-        "{key} = {number} ({origin}) has no unit, so it means milliseconds: {span:?}; add a unit, such as ms, s or min"
-    ))
-}
-
 fn file_of(sources: &Sources, errors: &mut Vec<ConfigError>) -> Option<(PathBuf, Origin)> {
-    if let Some(path) = &sources.file {
+    let (path, origin) = if let Some(path) = &sources.file {
         // In a script with Windows line endings, the name ends with a carriage return.
         let path = path.to_str().map_or_else(|| path.clone(), |path| text::trimmed(path).into());
-        return Some((path, Origin::Flag("config")));
-    }
-    match sources.environment.value(FILE_VARIABLE) {
-        Ok(path) => {
-            path.map(|path| (PathBuf::from(path), Origin::Environment(FILE_VARIABLE.to_owned())))
-        }
-        Err(_) => {
-            errors.push(ConfigError::NotUnicode { variable: FILE_VARIABLE.to_owned() });
+        (path, Origin::Flag("config"))
+    } else if let Ok(path) = sources.environment.value(FILE_VARIABLE) {
+        (PathBuf::from(path?), Origin::Environment(FILE_VARIABLE.to_owned()))
+    } else {
+        errors.push(ConfigError::NotUnicode { variable: FILE_VARIABLE.to_owned() });
+        return None;
+    };
+    match value::expand_home(path.clone()) {
+        Ok(path) => Some((path, origin)),
+        Err(Invalid { problem, .. }) => {
+            errors.push(ConfigError::File { path, reason: format!("its name {problem}"), origin });
             None
         }
     }

@@ -52,6 +52,8 @@ pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
 pub use rest_limit::RestLimit;
 pub use settings::{SETTINGS, Scope, Setting};
 pub use sources::{Environment, Origin, Sources};
+#[doc(hidden)]
+pub use value::{expand_home, parse_duration};
 
 use std::{
     collections::BTreeMap,

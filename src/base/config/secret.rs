@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::model::{Token, text};
 
-use super::{ConfigError, Environment, NOTIFY_URL_VARIABLE, Origin};
+use super::{ConfigError, Environment, NOTIFY_URL_VARIABLE, Origin, value};
 
 /// The variable for the bot's token. With `_FILE`, it names a file with the token.
 pub(super) const DISCORD_TOKEN: &str = "DISCORD_TOKEN";
@@ -53,7 +53,9 @@ pub(super) fn read(
         (Some(given), None) => parse(given, Origin::Environment(variable.to_owned())).map(Some),
         (None, Some(path)) => {
             let path = PathBuf::from(path);
-            let read = text::read(&path, FILE_BYTES_MAX);
+            let read = value::expand_home(path.clone())
+                .map_err(|invalid| format!("its name {}", invalid.problem))
+                .and_then(|path| text::read(&path, FILE_BYTES_MAX));
             let origin = Origin::SecretFile { variable: from_file, path };
             match read {
                 Ok(text) => parse(&text, origin).map(Some),
@@ -73,7 +75,7 @@ pub(super) fn origin(environment: &Environment, variable: &str) -> Option<Origin
         return Some(Origin::Environment(variable.to_owned()));
     }
     let from_file = format!("{variable}_FILE");
-    let path = PathBuf::from(set(&from_file)?);
+    let path = value::path(set(&from_file)?).ok()?;
     Some(Origin::SecretFile { variable: from_file, path })
 }
 

@@ -485,7 +485,8 @@ pub const SETTINGS: &[Setting] = &[
         default: Some("30000"),
         scope: Scope::Node,
         set: |config, text| {
-            value::span(text, 100..=3_600_000).map(|span| config.health_check_interval = span)
+            value::span_or_millis(text, 100..=3_600_000)
+                .map(|span| config.health_check_interval = span)
         },
         show: |config| Some(value::shown_span(config.health_check_interval)),
     },
@@ -498,7 +499,7 @@ pub const SETTINGS: &[Setting] = &[
         default: Some("180000"),
         scope: Scope::Node,
         set: |config, text| {
-            value::span(text, 1_000..=86_400_000).map(|span| config.shard_timeout = span)
+            value::span_or_millis(text, 1_000..=86_400_000).map(|span| config.shard_timeout = span)
         },
         show: |config| Some(value::shown_span(config.shard_timeout)),
     },
@@ -511,7 +512,7 @@ pub const SETTINGS: &[Setting] = &[
         default: Some("0"),
         scope: Scope::Node,
         set: |config, text| {
-            value::span(text, 0..=600_000).map(|span| config.shard_spawn_delay = span)
+            value::span_or_millis(text, 0..=600_000).map(|span| config.shard_spawn_delay = span)
         },
         show: |config| Some(value::shown_span(config.shard_spawn_delay)),
     },

@@ -246,13 +246,21 @@ fn a_variable_that_is_no_text_is_an_error_only_where_it_is_ours() {
 }
 
 #[test]
-fn a_time_without_a_unit_warns_unless_milliseconds_are_its_documented_form() {
-    let text = "hang-timeout = 7200\nhold-commands = '60s'\nshard-timeout = 180000";
-    let (_dir, sources) = with_file(text, Sources::default());
+fn a_time_without_a_unit_is_refused_unless_its_help_says_milliseconds() {
+    for setting in SETTINGS.iter().filter(|setting| setting.placeholder == "TIME") {
+        let (_dir, sources) = with_file(&format!("{} = 60000", setting.key), Sources::default());
 
-    let warnings = load(&sources).unwrap().warnings;
+        let loaded = load(&sources);
 
-    assert!(matches!(&warnings[..], [only] if only.contains("milliseconds: 7.2s")), "{warnings:?}");
+        if setting.help.contains("in ms") {
+            assert_eq!((setting.show)(&loaded.unwrap().config).unwrap(), "1m");
+        } else {
+            let said = loaded.unwrap_err().to_string();
+            assert!(said.contains("has no unit: write 60000s, 60000min or 60000ms"), "{said}");
+        }
+        let months = (setting.set)(&mut Config::default(), "10M").unwrap_err();
+        assert!(months.problem.contains("10min or 10months"), "{months:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,12 @@
 //! Parsers for the values of settings.
 
-use std::{net::SocketAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{
+    env,
+    net::SocketAddr,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use parse_size::UnitSystem;
 use tracing_subscriber::EnvFilter;
@@ -45,7 +51,37 @@ pub(super) fn shown_span(span: Duration) -> String {
 const NAME_BYTES_MAX: usize = 63;
 
 pub(super) fn path(text: &str) -> Result<PathBuf, Invalid> {
-    if text.is_empty() { Err(Invalid::new("is empty")) } else { Ok(PathBuf::from(text)) }
+    if text.is_empty() { Err(Invalid::new("is empty")) } else { expand_home(text.into()) }
+}
+
+/// Replaces a `~` at the beginning with the home directory. A shell does that only at the beginning of a word, and no shell
+/// reads a settings file or a unit.
+#[doc(hidden)]
+pub fn expand_home(path: PathBuf) -> Result<PathBuf, Invalid> {
+    if !path.as_os_str().as_encoded_bytes().starts_with(b"~") {
+        return Ok(path);
+    }
+    below_home(&path, env::home_dir(), path.exists())
+}
+
+/// `exists` says whether there is a file at the path as it is written. apolo 0.7.0 has made such folders, and a node must not
+/// leave its data behind.
+fn below_home(path: &Path, home: Option<PathBuf>, exists: bool) -> Result<PathBuf, Invalid> {
+    let written = path.display();
+    let Ok(rest) = path.strip_prefix("~") else {
+        return Err(Invalid::new(format!(
+            "begins with ~ but not with ~/: write the full path, or ./{written}"
+        )));
+    };
+    let home = home.ok_or_else(|| Invalid::new("begins with ~, but HOME is not set"))?;
+    let expanded = home.join(rest);
+    if exists {
+        return Err(Invalid::new(format!(
+            "means {}, but ./{written} exists too, in a folder named ~: move that there, or write ./{written}",
+            expanded.display()
+        )));
+    }
+    Ok(expanded)
 }
 
 pub(super) fn name(text: &str) -> Result<String, Invalid> {
@@ -127,13 +163,38 @@ pub(super) fn shard_total(text: &str) -> Result<ShardTotal, Invalid> {
     ShardTotal::new(count).map_err(|_| Invalid::new("is out of range"))
 }
 
-/// A duration: a number of milliseconds, or a number with a unit, such as `5s`.
+/// A time with its units, such as `5s` or `1h 30min`. Only 0 needs none.
+#[doc(hidden)]
+pub fn parse_duration(text: &str) -> Result<Duration, Invalid> {
+    let is_bare = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if is_bare && text != "0" && text.parse::<f64>().is_ok() {
+        return Err(Invalid::new(format!("has no unit: write {text}s, {text}min or {text}ms")));
+    }
+    let span = humantime::parse_duration(text).map_err(|error| {
+        Invalid::new(format!("is not a time such as 30s, 15min or 2h: {error}"))
+    })?;
+    // humantime takes `M` for months.
+    if text.contains('M') {
+        let [minutes, months] = ["min", "months"].map(|unit| text.replace('M', unit));
+        return Err(Invalid::new(format!("has the unclear unit M: write {minutes} or {months}")));
+    }
+    Ok(span)
+}
+
+/// A time with its units, in a range of milliseconds.
 pub(super) fn span(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, Invalid> {
-    let span = match text.parse::<u64>() {
-        Ok(millis) => Duration::from_millis(millis),
-        Err(_) => humantime::parse_duration(text)
-            .map_err(|error| Invalid::new(format!("is not a duration ({error})")))?,
-    };
+    bounded(parse_duration(text)?, millis)
+}
+
+/// The same for the settings whose help says that a number means milliseconds.
+pub(super) fn span_or_millis(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, Invalid> {
+    match text.parse() {
+        Ok(number) => bounded(Duration::from_millis(number), millis),
+        Err(_) => span(text, millis),
+    }
+}
+
+fn bounded(span: Duration, millis: RangeInclusive<u64>) -> Result<Duration, Invalid> {
     let least = Duration::from_millis(*millis.start());
     let most = Duration::from_millis(*millis.end());
     if span < least {
@@ -231,15 +292,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bare_number_counts_milliseconds() {
-        assert_eq!(span("1500", 0..=2_000), Ok(Duration::from_millis(1_500)));
-        assert_eq!(span("1s 500ms", 0..=2_000), Ok(Duration::from_millis(1_500)));
+    fn a_time_needs_a_clear_unit_unless_it_is_zero() {
+        for (text, millis) in [("0", 0), ("1s 500ms", 1_500), ("10m", 600_000)] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for (text, problem) in [
+            ("600", "has no unit: write 600s, 600min or 600ms"),
+            ("1.5", "has no unit: write 1.5s, 1.5min or 1.5ms"),
+            ("1h 30M", "has the unclear unit M: write 1h 30min or 1h 30months"),
+        ] {
+            assert_eq!(parse_duration(text).unwrap_err().problem, problem);
+        }
+        assert!(parse_duration("10months").is_ok());
     }
 
     #[test]
     fn spans_outside_their_bounds_are_refused() {
         for text in ["99", "2001", "1h", "-5", "", "18446744073709551616", "5 bananas"] {
-            assert!(span(text, 100..=2_000).is_err(), "{text:?}");
+            assert!(span_or_millis(text, 100..=2_000).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_tilde_is_the_home_directory_unless_that_is_in_doubt() {
+        let expand = |path: &str, exists| below_home(path.as_ref(), Some("/home/a".into()), exists);
+
+        assert_eq!(expand("~/apolo", false), Ok("/home/a/apolo".into()));
+        assert_eq!(expand("~", false), Ok("/home/a".into()));
+        assert!(expand("~/apolo", true).unwrap_err().problem.contains("./~/apolo exists too"));
+        assert!(expand("~bob/apolo", false).unwrap_err().problem.contains("the full path"));
+        assert!(below_home("~/apolo".as_ref(), None, false).unwrap_err().problem.contains("HOME"));
+        for kept in ["./~/apolo", "a~", "/~"] {
+            assert_eq!(path(kept), Ok(kept.into()));
         }
     }
 

@@ -22,6 +22,7 @@ use super::{
     client::ApiClient,
     configure::{configure, warn},
     output::say_bytes,
+    values,
 };
 use apolo_base::config::ClientFlags;
 use apolo_services::backup::{FILE_BYTES_MAX, read};
@@ -49,6 +50,7 @@ Examples:
 With --endpoint, this needs APOLO_API_TOKEN.")]
 pub(super) struct Arguments {
     /// File to write, or `-` for stdout
+    #[arg(value_parser = values::path())]
     file: PathBuf,
     /// Replace an existing file
     #[arg(long)]

@@ -18,6 +18,7 @@ use crate::app::cli::{
     configure::{configure, warn},
     failure::Again,
     output::{say, say_json, thousands},
+    values,
 };
 use apolo_base::config::ClientFlags;
 use apolo_base::model::whole_millis;
@@ -62,6 +63,7 @@ Examples:
 With --endpoint, this needs APOLO_API_TOKEN.")]
 pub(in crate::app::cli) struct Arguments {
     /// Backup to restore
+    #[arg(value_parser = values::path())]
     file: PathBuf,
     /// Only check the file, and show what it holds
     #[arg(long, conflicts_with = "replace")]
@@ -272,10 +274,9 @@ fn bar(bytes: u64) -> ProgressBar {
 
 fn within(text: &str) -> Result<Duration, String> {
     let most = Duration::from_millis(RESTORE_MS_MAX);
-    match humantime::parse_duration(text) {
-        Ok(span) if (Duration::from_secs(1)..=most).contains(&span) => Ok(span),
-        Ok(_) => Err("expected a time from 1s to 1h".to_owned()),
-        Err(error) => Err(format!("{error}; try 90s or 10m")),
+    match values::duration(text)? {
+        span if (Duration::from_secs(1)..=most).contains(&span) => Ok(span),
+        _ => Err("expected a time from 1s to 1h".to_owned()),
     }
 }
 

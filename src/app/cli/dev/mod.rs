@@ -35,6 +35,7 @@ use super::{
     },
     output::{reached, say, thousands},
     run::consumers,
+    values,
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
 use crate::app::supervisor::{BotRules, CopyRunner, Supervisor};
@@ -94,7 +95,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Stop after this time and print a summary; several nodes count from when all shards are connected
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = values::duration)]
     run_for: Option<Duration>,
     #[command(flatten)]
     sandbox: SandboxArguments,

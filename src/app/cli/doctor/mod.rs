@@ -20,6 +20,7 @@ use super::{
     CommandFailure,
     configure::{configure, misplaced_settings},
     output::{say, say_json},
+    values,
 };
 
 #[derive(clap::Args, Debug)]
@@ -56,9 +57,11 @@ pub(super) struct Arguments {
     flags: NodeFlags,
 }
 
-fn watch_time(text: &str) -> Result<Duration, &'static str> {
-    let time = humantime::parse_duration(text).ok();
-    time.filter(|time| (1..=3_600).contains(&time.as_secs())).ok_or("expected a time from 1s to 1h")
+fn watch_time(text: &str) -> Result<Duration, String> {
+    match values::duration(text)? {
+        time if (1..=3_600).contains(&time.as_secs()) => Ok(time),
+        _ => Err("expected a time from 1s to 1h".to_owned()),
+    }
 }
 
 fn is_http_url(text: &str) -> bool {

@@ -17,6 +17,7 @@ use super::{
     configure::{configure, warn},
     kv::{millis, span, value_of},
     output::{Listing, say, say_json},
+    values,
 };
 use apolo_ports::api::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsChanged, JobsRequest, QueueRow,
@@ -227,8 +228,7 @@ fn date(text: &str) -> Result<UnixMillis, String> {
 /// Parses a delay. A script may have computed it, so one that is over already means at once.
 fn delay(text: &str) -> Result<Duration, String> {
     let (length, is_over) = text.strip_prefix('-').map_or((text, false), |rest| (rest, true));
-    let length = humantime::parse_duration(length)
-        .map_err(|error| format!("{error}; try 30s, 15m or 2h"))?;
+    let length = values::duration(length)?;
     Ok(if is_over { Duration::ZERO } else { length })
 }
 
@@ -448,7 +448,8 @@ fn rate(text: &str) -> Result<JobRate, String> {
     } else {
         format!("1{time}")
     };
-    let per_ms = u32::try_from(millis(span(&time).map_err(|_| wrong())?)).map_err(|_| wrong())?;
+    let time = span(&time).map_err(|why| format!("{}. As for {time:?}, {why}", wrong()))?;
+    let per_ms = u32::try_from(millis(time)).map_err(|_| wrong())?;
     Ok(JobRate { jobs, per_ms })
 }
 
@@ -464,6 +465,7 @@ mod tests {
             assert_eq!(rate(text), Ok(JobRate { jobs, per_ms }), "{text}");
             assert_eq!(show::rate(JobRate { jobs, per_ms }), text);
         }
+        assert!(rate("5/M").unwrap_err().contains("1min or 1months"));
         for wrong in ["40", "0/s", "s/40", "40/", "40/year ago", "1/5000h"] {
             assert!(rate(wrong).is_err_and(|why| why.contains("try 40/s")), "{wrong}");
         }

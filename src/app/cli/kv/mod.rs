@@ -16,6 +16,7 @@ use super::{
     client::{AnswerArguments, ApiClient},
     configure::configure,
     output::{Listing, say_exactly, thousands},
+    values,
 };
 use apolo_ports::api::{
     Expected, KvAsk, KvChanges, KvDone, KvRequest, KvRow, KvScore, KvText, ScoreChange,
@@ -385,11 +386,10 @@ pub(super) fn value_of(input: impl Read) -> Result<KvText, CommandFailure> {
 const SPAN_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 pub(super) fn span(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text) {
-        Ok(span) if span.is_zero() => Err("expected a time above 0".to_owned()),
-        Ok(span) if span > SPAN_MAX => Err("expected at most ten years".to_owned()),
-        Ok(span) => Ok(span),
-        Err(error) => Err(format!("{error}; try 30s, 15m or 2h")),
+    match values::duration(text)? {
+        span if span.is_zero() => Err("expected a time above 0".to_owned()),
+        span if span > SPAN_MAX => Err("expected at most ten years".to_owned()),
+        span => Ok(span),
     }
 }
 
