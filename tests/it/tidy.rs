@@ -35,7 +35,8 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("identify", "model codec state raft gateway transport"),
     ("guilds", "model vital"),
     ("simulator", "model system data_dir"),
-    ("jobs", "model vital state raft lease batcher kv"),
+    // Its tests render metrics.
+    ("jobs", "model telemetry vital state raft lease batcher kv"),
     ("lookup", "model codec state gateway guilds ipc"),
     ("bot", "model state gateway guilds ipc lookup kv jobs lease"),
     ("standby", "model vital codec state guilds transport"),

@@ -12,7 +12,7 @@ use super::{
     CommandFailure,
     client::ApiClient,
     configure::configure,
-    output::{say, say_exactly, thousands},
+    output::{json_for_stdout, say, say_exactly, thousands},
 };
 
 #[derive(clap::Args, Debug)]
@@ -34,8 +34,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = ApiClient::new(&configure(arguments.flags)?)?;
     let found: Box<RawValue> = client.get(&["guilds", &arguments.guild.to_string()]).await?;
     if arguments.json {
-        // The JSON is printed unchanged. Escapes for terminals would make it invalid.
-        return say_exactly(found.get()).map(drop);
+        return say_exactly(&json_for_stdout(found.get().to_owned())).map(drop);
     }
     let guild: GuildSummary<'_> = serde_json::from_str(found.get())
         .map_err(|error| CommandFailure::failed(format!("can't read the guild: {error}")))?;

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::{
     fmt,
-    io::{self, Write},
+    io::{self, IsTerminal as _, Write},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -11,7 +11,7 @@ use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use super::CommandFailure;
-use apolo_base::model::{UnixMillis, escaped, escaped_lines};
+use apolo_base::model::{UnixMillis, escaped, escaped_json, escaped_lines};
 
 /// Prints a line. It is not an error if the reader has closed the pipe, as `| head` does.
 pub(super) fn say(line: impl fmt::Display) -> Result<(), CommandFailure> {
@@ -23,16 +23,26 @@ pub(super) fn say_on(line: impl fmt::Display) -> Result<bool, CommandFailure> {
     say_exactly(&escaped_lines(&line.to_string()))
 }
 
-/// Prints JSON or a value without escaping anything.
+/// Prints text that is escaped already, or that goes to no terminal.
 pub(super) fn say_exactly(text: &str) -> Result<bool, CommandFailure> {
     written(writeln!(io::stdout().lock(), "{text}"))
 }
 
 /// Prints JSON, indented.
 pub(super) fn say_json(value: &impl Serialize) -> Result<(), CommandFailure> {
-    let text = serde_json::to_string_pretty(value)
-        .map_err(|error| CommandFailure::failed(format!("can't write JSON: {error}")))?;
-    say_exactly(&text).map(drop)
+    say_exactly(&pretty_json(value)?).map(drop)
+}
+
+/// JSON for stdout, indented.
+pub(super) fn pretty_json(value: &impl Serialize) -> Result<String, CommandFailure> {
+    serde_json::to_string_pretty(value)
+        .map(json_for_stdout)
+        .map_err(|error| CommandFailure::failed(format!("can't write JSON: {error}")))
+}
+
+/// Escapes JSON if stdout is a terminal. A pipe gets it as it is.
+pub(super) fn json_for_stdout(json: String) -> String {
+    if io::stdout().is_terminal() { escaped_json(&json) } else { json }
 }
 
 /// Clears the terminal and prints the text. Without a terminal, only prints it.
@@ -55,9 +65,10 @@ pub(super) fn say_line_of_json(value: &impl Serialize) -> Result<(), CommandFail
     say_exactly(&json_line(value)?).map(drop)
 }
 
-/// JSON on one line.
+/// JSON for stdout, on one line.
 pub(super) fn json_line(value: &impl Serialize) -> Result<String, CommandFailure> {
     serde_json::to_string(value)
+        .map(json_for_stdout)
         .map_err(|error| CommandFailure::failed(format!("can't write JSON: {error}")))
 }
 
@@ -137,9 +148,7 @@ impl Listing {
         let mut text = String::new();
         for (row, number) in rows.iter().zip(self.count..) {
             text.push_str(if number == 0 { "[\n  " } else { ",\n  " });
-            let row = serde_json::to_string_pretty(row)
-                .map_err(|error| CommandFailure::failed(format!("can't write JSON: {error}")))?;
-            text.push_str(&row.replace('\n', "\n  "));
+            text.push_str(&pretty_json(row)?.replace('\n', "\n  "));
         }
         Ok(text)
     }

@@ -1,10 +1,10 @@
 //! Escapes text from other people before it is printed.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt::Write as _};
 
 /// Escapes all characters that could forge or hide the text around them, such as `\n` or `\u{1b}`: line ends, terminal
 /// sequences, invisible characters, and characters that change the direction of text. Every text that other people have
-/// chosen must pass through this before it is shown. JSON does not need it.
+/// chosen must pass through this before it is shown. JSON has [`escaped_json`].
 #[doc(hidden)]
 pub fn escaped(text: &str) -> Cow<'_, str> {
     escaped_if(text, is_treacherous)
@@ -14,6 +14,26 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
 #[doc(hidden)]
 pub fn escaped_lines(text: &str) -> Cow<'_, str> {
     escaped_if(text, |c| c != '\n' && is_treacherous(c))
+}
+
+/// Does the same for JSON, which keeps its meaning. JSON itself escapes only the control characters of ASCII.
+#[doc(hidden)]
+pub fn escaped_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        match c {
+            // These three can only be white space between values.
+            '\r' => escaped.push(' '),
+            '\n' | '\t' => escaped.push(c),
+            _ if is_treacherous(c) => {
+                for unit in c.encode_utf16(&mut [0; 2]) {
+                    let _ = write!(escaped, "\\u{unit:04x}");
+                }
+            }
+            _ => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 fn escaped_if(text: &str, wanted: impl Fn(char) -> bool) -> Cow<'_, str> {
@@ -52,6 +72,17 @@ fn is_treacherous(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let json = "[\r\n\t\"\u{9b}2J\u{7f}\u{202e}\u{e0041}\u{e9}\"]";
+
+        let shown = escaped_json(json);
+
+        assert_eq!(shown, "[ \n\t\"\\u009b2J\\u007f\\u202e\\udb40\\udc41\u{e9}\"]");
+        let value = |json| serde_json::from_str::<serde_json::Value>(json).unwrap();
+        assert_eq!(value(&shown), value(json));
+    }
 
     #[test]
     fn control_characters_are_escaped_and_ordinary_text_is_not() {

@@ -39,7 +39,7 @@ pub use clock::{Ahead, CLOCK_OFF_MIN, SeenClock, WrongClock};
 pub use copy_usage::CopyUsage;
 pub use disk::DiskSpace;
 pub use epoch::Epoch;
-pub use escape::{escaped, escaped_lines};
+pub use escape::{escaped, escaped_json, escaped_lines};
 #[doc(hidden)]
 pub use folder_signs::FolderSigns;
 pub use format::{Format, Formats};

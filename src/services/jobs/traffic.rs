@@ -38,14 +38,19 @@ impl QueueLabels {
             }
             known.insert(queue.into());
         }
-        queue.to_owned()
+        label_of(queue)
     }
 
     /// All labels of queues so far.
     pub fn known(&self) -> Vec<String> {
         let known = self.0.lock().unpoisoned();
-        known.iter().map(|queue| queue.to_string()).collect()
+        known.iter().map(|queue| label_of(queue)).collect()
     }
+}
+
+/// The exporter takes a backslash for an escape that is there already, so `a"b` and `a\"b` would give the same series.
+fn label_of(queue: &str) -> String {
+    queue.replace('\\', r"\\")
 }
 
 /// A run that has begun here.
@@ -126,6 +131,25 @@ impl Ending {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use apolo_base::telemetry::Metrics;
+
+    #[test]
+    fn each_queue_has_a_series_with_its_exact_name() {
+        let labels = QueueLabels::default();
+        let queues = [r#"a"b"#, r#"a\"b"#, r"a\b", r"a\\b", "a\\\nb"];
+
+        let text = Metrics::render_once(|| {
+            for queue in queues {
+                counter!("jobs", "queue" => labels.of(queue)).increment(1);
+            }
+        });
+
+        for queue in queues {
+            // Prometheus escapes these characters as Rust does.
+            assert!(text.contains(&format!("jobs{{queue={queue:?}}} 1")), "{text}");
+            assert!(labels.known().contains(&labels.of(queue)), "{queue}");
+        }
+    }
 
     #[test]
     fn queues_that_come_and_go_do_not_add_metrics_for_ever() {

@@ -74,6 +74,30 @@ async fn a_node_with_a_blocked_log_starts_serves_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stored_value_is_escaped_in_a_terminal_and_a_pipe_gets_its_bytes() {
+    const VALUE: &str = "\u{1b}[2Jred\u{202e}";
+    if !works("script -V") {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let _line = bot.start(&format!("{RUN} sh bot.sh"));
+    bot.pid("pid", 0).await;
+    let printed = |line: &str| {
+        let output = bot.command(line).stdout(Stdio::piped()).spawn().unwrap();
+        String::from_utf8(output.wait_with_output().unwrap().stdout).unwrap()
+    };
+    let in_terminal = |words: &str| printed(&format!("script -qec '$APOLO {words}' /dev/null"));
+
+    printed(&format!("$APOLO kv put key '{VALUE}'"));
+    printed("$APOLO jobs add mail '\u{9b}2J' '\"\u{202e}\"'");
+
+    assert_eq!(printed("$APOLO kv get key"), VALUE);
+    assert_eq!(in_terminal("kv get key").trim_end(), r"\u{1b}[2Jred\u{202e}");
+    assert!(printed("$APOLO jobs list --json").contains("\"\u{9b}2J\""));
+    assert!(in_terminal("jobs list --json").contains(r#""\u009b2J""#));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bot_keeps_its_terminal_and_every_byte_that_it_writes() {
     const SCRIPT: &str = r#"test -t 1 && test -t 2 && printf '<%s \033[31mred\033[0m\n\377' "$(stty size <&2)"
         printf 'error\n>' >&2"#;

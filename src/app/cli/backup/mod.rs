@@ -21,10 +21,11 @@ use super::{
     CommandFailure,
     client::ApiClient,
     configure::{configure, warn},
-    output::say_bytes,
+    output::{pretty_json, say_bytes},
     values,
 };
 use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
 use apolo_services::backup::{FILE_BYTES_MAX, read};
 
 #[derive(clap::Args, Debug)]
@@ -94,7 +95,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         file::place(&file, &bytes, force)?;
     }
     let shown = show::BackupSummary::new(&file, bytes.len(), &backup.header).with_jobs(&backup);
-    let text = if json { shown.json()? } else { shown.summary() };
+    let text = if json { pretty_json(&shown)? } else { escaped(&shown.summary()).into_owned() };
     // If the backup goes to stdout, the summary goes to stderr.
     let text = format!("{text}\n");
     if to_stdout {

@@ -121,7 +121,7 @@ pub(in crate::app::cli) async fn run(arguments: Arguments) -> Result<(), Command
     }
     if check {
         let shown = BackupSummary::new(&file, bytes.len(), &backup.header).with_jobs(&backup);
-        return say(if json { shown.json()? } else { shown.table().trim_end().to_owned() });
+        return if json { say_json(&shown) } else { say(shown.table().trim_end()) };
     }
     let client = ApiClient::new(&configure(flags)?)?;
     let mib = u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);

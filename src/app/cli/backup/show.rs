@@ -4,7 +4,6 @@ use std::{fmt::Write as _, path::Path};
 
 use serde::Serialize;
 
-use super::CommandFailure;
 use crate::app::cli::output::{date, thousands};
 use apolo_consensus::state::kv::TOTAL_BYTES_MAX;
 use apolo_services::backup::{
@@ -42,11 +41,6 @@ impl<'a> BackupSummary<'a> {
     /// Its jobs and schedules in words. `None` if the format has none.
     fn jobs(&self) -> Option<String> {
         (self.format != VERSION_WITHOUT_JOBS).then(|| jobs(self.jobs))
-    }
-
-    pub(super) fn json(&self) -> Result<String, CommandFailure> {
-        serde_json::to_string_pretty(self)
-            .map_err(|error| CommandFailure::failed(format!("can't write JSON: {error}")))
     }
 
     /// The summary, in one line.

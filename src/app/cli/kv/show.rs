@@ -1,25 +1,40 @@
 //! Prints key-value data for people and for scripts.
 
-use std::{iter, time::Duration};
+use std::{
+    io::{self, IsTerminal as _},
+    iter,
+    time::Duration,
+};
 
 use super::super::{
     CommandFailure,
     output::{json_line, say, say_bytes, say_exactly, say_json, thousands},
 };
-use apolo_base::model::escaped;
+use apolo_base::model::{escaped, escaped_lines};
 use apolo_ports::api::{KvChange, KvDone, KvRow, KvScore, KvText};
 
 /// The maximum length of a value in a table, in characters. The key has to fit on the same line of a terminal.
 const SHOWN_MAX: usize = 60;
 
-/// Prints only the value, exactly as it was set. Other kinds of data are described.
+/// Prints only the value. A pipe gets it exactly as it was set. Other kinds of data are described.
 pub(super) fn row(row: &KvRow, json: bool) -> Result<(), CommandFailure> {
     match &row.value {
         _ if json => say_json(row),
+        Some(value) if io::stdout().is_terminal() => say_exactly(&for_terminal(value)).map(drop),
         Some(KvText::Text(text)) => say_exactly(text).map(drop),
         Some(hex) => say_bytes(&hex.bytes().unwrap_or_default()),
         None => say(escaped(&content(row))),
     }
+}
+
+/// Text keeps only its line ends and tabs as they are. Other bytes are shown as hexadecimal digits.
+fn for_terminal(value: &KvText) -> String {
+    let text = value.bytes().and_then(|bytes| String::from_utf8(bytes).ok());
+    let (KvText::Text(digits) | KvText::Hex(digits)) = value;
+    text.map_or_else(
+        || format!("0x{}", escaped(digits)),
+        |text| text.split('\t').map(escaped_lines).collect::<Vec<_>>().join("\t"),
+    )
 }
 
 pub(super) const KEYS: &[&str] = &["key", "kind", ">revision", ">ttl", "content"];
@@ -121,6 +136,16 @@ mod tests {
         assert_eq!(line, r"7  acquired  a\n8  deleted  b  me\u{202e}\n");
         let json = change(&forged, true).unwrap();
         assert_eq!(serde_json::from_str::<KvChange>(&json).unwrap(), forged);
+    }
+
+    #[test]
+    fn in_a_terminal_text_stays_text_and_other_bytes_are_digits() {
+        let shown = |bytes: &[u8]| for_terminal(&KvText::of(bytes));
+
+        assert_eq!(shown(b"two\n\tlines"), "two\n\tlines");
+        assert_eq!(shown(b"\x1b[2Jgone\r"), r"\u{1b}[2Jgone\r");
+        assert_eq!(shown("\u{202e}txt".as_bytes()), r"\u{202e}txt");
+        assert_eq!(shown(b"\x9b\x00"), "0x9b00");
     }
 
     #[test]
