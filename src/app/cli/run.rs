@@ -11,11 +11,14 @@ use super::{
     launch::{BotCommand, Inspector, catch_bot_signals, settle_folders},
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
-use crate::app::supervisor::{BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor};
+use crate::app::supervisor::{
+    BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor, SupervisorError,
+};
 use apolo_base::config::{Config, NodeFlags, SettingKey, WrongMention};
 use apolo_base::log::info;
 use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal};
 use apolo_base::telemetry;
+use apolo_discord::gateway::RestError;
 use apolo_ports::consumer::{Consumers, Group};
 
 #[derive(clap::Args, Debug)]
@@ -101,6 +104,8 @@ pub(super) async fn node(
         telemetry::Metrics::start().map_err(|error| CommandFailure::failed(error.to_string()))?;
     let web = open_web_port(config.web_forward, &bot).await?;
     let consumers = consumers(&config);
+    let token_advice = config.advice_for_refused_token();
+    let explain = |error| explain(error, &token_advice);
     let options = Options {
         consumers: Some(consumers.clone()),
         metrics: Some(metrics),
@@ -115,7 +120,7 @@ pub(super) async fn node(
         signals.as_ref().map(|signals| signals.hurry.clone()).unwrap_or_default(),
     ));
     let node = tokio::select! {
-        node = Node::start(options) => node?,
+        node = Node::start(options) => node.map_err(explain)?,
         () = stop.cancelled() => return Ok(()),
     };
     if greets {
@@ -125,12 +130,13 @@ pub(super) async fn node(
     } else {
         info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
     }
-    match signals {
+    let ended = match signals {
         Some(signals) => {
             Box::pin(with_bot(node, bot, rules, inspector, web, signals, &stop)).await?
         }
-        None => Box::pin(node.run(stop)).await?,
-    }
+        None => Box::pin(node.run(stop)).await,
+    };
+    ended.map_err(explain)?;
     info!("every session can be resumed");
     Ok(())
 }
@@ -174,7 +180,7 @@ async fn open_web_port(
     })
 }
 
-/// Runs a node, and the bot's command beside it.
+/// Runs a node, and the bot's command beside it. The inner error is the node's.
 async fn with_bot(
     node: Node,
     BotArguments { bot_shards, command, is_placed, .. }: BotArguments,
@@ -183,7 +189,7 @@ async fn with_bot(
     web: Option<WebForward>,
     signals: Arc<ReceivedSignals>,
     stop: &CancellationToken,
-) -> Result<(), CommandFailure> {
+) -> Result<Result<(), NodeError>, CommandFailure> {
     let command = match BotCommand::local(command, node.gateway_addr()) {
         Ok(command) => command,
         Err(failure) => {
@@ -203,7 +209,22 @@ async fn with_bot(
     };
     let total = bot_shards.and_then(|count| ShardTotal::new(count).ok());
     let placement = if is_placed { CopyPlacement::Cluster(total) } else { CopyPlacement::Here };
-    Ok(Box::pin(CopyRunner::run(supervisor, node, placement, inspect, stop)).await?)
+    match Box::pin(CopyRunner::run(supervisor, node, placement, inspect, stop)).await {
+        Err(SupervisorError::Node(error)) => Ok(Err(*error)),
+        Err(error) => Err(error.into()),
+        Ok(()) => Ok(Ok(())),
+    }
+}
+
+/// A node's error, with this advice if Discord has refused the token.
+fn explain(error: NodeError, token_advice: &str) -> CommandFailure {
+    match error {
+        NodeError::Discord(RestError::Unauthorized) => {
+            CommandFailure::usage(format!("Discord refuses the bot's token: {token_advice}"))
+                .help("After a reset, copy the new token from Discord's developer portal. If the bot has its token from another place, you can also give it to apolo in DISCORD_TOKEN or DISCORD_TOKEN_FILE, which win over .env.")
+        }
+        error => error.into(),
+    }
 }
 
 /// The consumers of a node, and the groups that it waits for.

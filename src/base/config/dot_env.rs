@@ -34,12 +34,21 @@ const ENCRYPTED: &str = "encrypted:";
 /// The bot's token, as the bot sees it after it has loaded the file.
 #[doc(hidden)]
 pub fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigError> {
+    token_with_place(path, environment).map(|(token, _)| token)
+}
+
+/// The same, and where it was found, such as `the key TOKEN in /srv/bot/.env`.
+pub(super) fn token_with_place(
+    path: &Path,
+    environment: &Environment,
+) -> Result<(Token, String), ConfigError> {
     let text = read(path).map_err(|reason| ConfigError::Secret {
         origin: Origin::File { path: path.to_owned(), line: 1 },
         problem: format!("can't be read: {reason}"),
     })?;
     let variables = variables(text.as_deref().unwrap_or_default(), environment);
-    choose(&variables, environment).ok_or_else(|| {
+    let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let (name, token) = choose(&variables, environment).ok_or_else(|| {
         let names = BOT_TOKEN_NAMES.join(", ");
         let found = text.map_or_else(
             || "does not exist".to_owned(),
@@ -47,13 +56,19 @@ pub fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigErro
         );
         let unfilled = unfilled(&variables, environment);
         let unfilled = unfilled.map(|(name, why)| format!(" {name} is {why}.")).unwrap_or_default();
-        let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
         ConfigError::Conflict(format!(
             "{}, and {} {found}.{unfilled} `apolo dev` needs no token",
             ConfigError::TokenMissing,
             path.display()
         ))
-    })
+    })?;
+    let place = match assignment(name, &variables) {
+        Some((key, _)) if !matches!(environment.value(name), Ok(Some(_))) => {
+            format!("the key {key} in {}", path.display())
+        }
+        _ => Origin::Environment(name.to_owned()).place(),
+    };
+    Ok((token, place))
 }
 
 /// The webhook's URL. A file that can't be read has none.
@@ -123,16 +138,20 @@ fn read(path: &Path) -> Result<Option<String>, String> {
     text::decode_lossy(&bytes).map(Some)
 }
 
-/// The most likely token.
-fn choose(variables: &BTreeMap<String, String>, environment: &Environment) -> Option<Token> {
+/// The most likely token, with its name.
+fn choose(
+    variables: &BTreeMap<String, String>,
+    environment: &Environment,
+) -> Option<(&'static str, Token)> {
     // If the bot's own variable is not filled in, a general one probably belongs to another service.
     let is_in_doubt = unfilled(variables, environment).is_some();
     let found = BOT_TOKEN_NAMES.iter().filter_map(|name| {
         let token = candidate(name, value_of(name, variables, environment)?)?;
-        (!is_in_doubt || name.starts_with("DISCORD_") || is_real(token.expose())).then_some(token)
+        (!is_in_doubt || name.starts_with("DISCORD_") || is_real(token.expose()))
+            .then_some((*name, token))
     });
     // Of equal ones, the first is taken.
-    found.min_by_key(|token| !is_real(token.expose()))
+    found.min_by_key(|(_, token)| !is_real(token.expose()))
 }
 
 /// The first name for a token that is assigned but has no usable value, and the reason.
@@ -156,14 +175,22 @@ fn value_of<'a>(
     variables: &'a BTreeMap<String, String>,
     environment: &'a Environment,
 ) -> Option<&'a str> {
-    let any_case = || variables.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
-    let written = variables.get_key_value(name).or_else(any_case).map(|(_, text)| text.as_str());
+    let written = assignment(name, variables).map(|(_, value)| value.as_str());
     environment
         .value(name)
         .ok()
         .flatten()
         .or(written)
         .or_else(|| environment.has(name).then_some(""))
+}
+
+/// The file's key for this name, in any case, and its value.
+fn assignment<'a>(
+    name: &str,
+    variables: &'a BTreeMap<String, String>,
+) -> Option<(&'a String, &'a String)> {
+    let any_case = || variables.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    variables.get_key_value(name).or_else(any_case)
 }
 
 /// The value, if the variable may be the bot's token. A general name, such as `TOKEN`, may have the secret of another
@@ -225,7 +252,8 @@ mod tests {
 
     fn found(text: &str) -> Option<String> {
         let environment = [("SET", "a.b.c")].into_iter().collect();
-        choose(&variables(text, &environment), &environment).map(|token| token.expose().to_owned())
+        choose(&variables(text, &environment), &environment)
+            .map(|(_, token)| token.expose().to_owned())
     }
 
     #[test]
@@ -306,6 +334,19 @@ mod tests {
         fs::write(&path, b"# caf\xe9\nKEY=secret").unwrap();
 
         assert!(error().contains("DISCORD_BOT_TOKEN") && !error().contains("secret"));
+    }
+
+    #[test]
+    fn the_place_of_a_token_is_its_key_as_written_or_the_variable_that_wins() {
+        let folder = TempDir::new().unwrap();
+        let path = folder.path().join(".env");
+        fs::write(&path, "bot_token=your.token.here").unwrap();
+        let place = |variable: Option<(&str, &str)>| {
+            token_with_place(&path, &variable.into_iter().collect()).unwrap().1
+        };
+
+        assert_eq!(place(None), format!("the key bot_token in {}", path.display()));
+        assert_eq!(place(Some(("BOT_TOKEN", "a.b.c"))), "the environment variable BOT_TOKEN");
     }
 
     #[test]

@@ -208,6 +208,8 @@ pub struct Config {
     pub notify_mention: Option<Result<Mention, WrongMention>>,
     /// Where each setting and each secret came from, by its key or variable; without those that are the default.
     pub(crate) origins: BTreeMap<&'static str, Origin>,
+    /// Where [`Self::find_token`] has found the token.
+    pub(crate) token_place: Option<String>,
 }
 
 /// The format of log lines.
@@ -249,9 +251,19 @@ impl Config {
     #[doc(hidden)]
     pub fn find_token(&mut self, path: &Path) -> Result<(), ConfigError> {
         if self.token.is_none() {
-            self.token = Some(dot_env::token(path, &Environment::of_process())?);
+            let (token, place) = dot_env::token_with_place(path, &Environment::of_process())?;
+            self.token = Some(token);
+            self.token_place = Some(place);
         }
         Ok(())
+    }
+
+    /// What to say if Discord refuses the token. The bot may have its own from another place, and work with that.
+    #[doc(hidden)]
+    pub fn advice_for_refused_token(&self) -> String {
+        let place = self.token_place.clone();
+        let place = place.unwrap_or_else(|| self.origin(secret::DISCORD_TOKEN).place());
+        format!("apolo has read the token from {place}; put the token that the bot uses there")
     }
 
     /// Takes the webhook's URL and its mention from the bot's `.env` file, unless they are set.
@@ -350,6 +362,7 @@ impl Default for Config {
             notify_after: Duration::ZERO,
             notify_mention: None,
             origins: BTreeMap::new(),
+            token_place: None,
         };
         for setting in SETTINGS {
             if let Some(text) = setting.default {

@@ -3,6 +3,31 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_token_names_its_file_and_key_but_not_its_value() {
+    let mut bot = BotFolder::new().await;
+    let options = Options { token: apolo::Token::parse(TOKEN), ..small_bot(1, 0.0) };
+    bot.discord = Simulator::start(options).await.unwrap();
+    let place = format!("DISCORD_BOT_TOKEN in {}/.env", bot.folder.path().display());
+    let squeezed = |text: &str| text.replace([' ', '\n', '│'], "");
+
+    for (value, words, status, expected) in [
+        ("placeholder", "run -- sh bot.sh", 64, place.as_str()),
+        ("placeholder", "doctor", 1, place.as_str()),
+        ("encrypted:placeholder", "run -- sh bot.sh", 64, "DISCORD_BOT_TOKEN is encrypted"),
+    ] {
+        bot.write("output", "");
+        bot.write(".env", &format!("DISCORD_BOT_TOKEN={value}"));
+
+        let mut line = bot.start(&format!("env -u DISCORD_TOKEN $APOLO {words}"));
+
+        assert_eq!(line.status().await, Some(status));
+        let said = squeezed(&bot.said());
+        assert!(said.contains(&squeezed(expected)) && !said.contains("placeholder"));
+        assert!(said.contains("/.env"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_memory_that_forked_workers_share_counts_once() {
     const FORKS: &str = "
 import os, sys

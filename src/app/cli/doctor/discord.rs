@@ -46,7 +46,7 @@ pub(super) async fn checks(
             findings.push(token_of(application));
             findings.push(intents(config, application));
         }
-        Err(error) => findings.push(no_answer("token", error)),
+        Err(error) => findings.push(no_answer(config, "token", error)),
     }
     match &gateway {
         Ok(gateway) => {
@@ -56,7 +56,7 @@ pub(super) async fn checks(
         }
         // The finding about the token says it already.
         Err(RestError::Unauthorized) => {}
-        Err(error) => findings.push(no_answer("identifies", error)),
+        Err(error) => findings.push(no_answer(config, "identifies", error)),
     }
     (application.ok().map(|application| application.id), findings)
 }
@@ -72,12 +72,15 @@ pub(super) fn client(
     };
     let limits = RestLimits { attempts: 1, deadline: WITHIN, ..RestLimits::default() };
     let rest = DiscordRest::new(&config.discord_api, token.clone(), limits);
-    Ok((token, rest.map_err(|error| no_answer("token", &error))?))
+    Ok((token, rest.map_err(|error| no_answer(config, "token", &error))?))
 }
 
-pub(super) fn no_answer(check: &'static str, error: &RestError) -> Finding {
+pub(super) fn no_answer(config: &Config, check: &'static str, error: &RestError) -> Finding {
     let fix = match error {
-        RestError::Unauthorized => "copy the token again from Discord's developer portal",
+        RestError::Unauthorized => {
+            let detail = "Discord refuses it, so it is wrong or was reset";
+            return Finding::failure(check, detail, config.advice_for_refused_token());
+        }
         _ if error.is_block() => "wait, or run the node at another IP address",
         _ => "let this machine connect to Discord over HTTPS, or correct --discord-api",
     };

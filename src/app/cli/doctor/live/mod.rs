@@ -74,7 +74,7 @@ pub(super) async fn checks(
     };
     let (application, info) = match tokio::try_join!(rest.application(), rest.gateway()) {
         Ok(answers) => answers,
-        Err(error) => return Ok(vec![discord::no_answer("token", &error)]),
+        Err(error) => return Ok(vec![discord::no_answer(config, "token", &error)]),
     };
     let left = info.session_start_limit.remaining;
     if left < IDENTIFIES_LEFT_MIN {
