@@ -40,7 +40,7 @@ impl<T: Clone> OrderedWatch<T> {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
-            // From here on, no change is missed.
+            // From here on, each change wakes this task.
             changed.as_mut().enable();
             let value = self.get();
             if wanted(&value) {

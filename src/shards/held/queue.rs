@@ -1,6 +1,11 @@
 //! The held commands that wait for one process, at its entry node. Time is an argument.
 //!
-//! Clicks on one message take turns, and other commands pass those that wait. In its turn, a click's message is read.
+//! A command is **held** if it came while the bot was away. apolo has then answered it with a **note**, a private message
+//! that asks its user to wait. A process that has just started could crash under all of them at once, so it gets only a few
+//! at a time.
+//!
+//! A click's payload contains its message, which an earlier click's handler may have changed since. So clicks on one message
+//! take turns, and the message is fetched again in each turn. Other commands pass the clicks that wait.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +43,8 @@ pub struct CommandQueue<T> {
     places: Vec<Place<T>>,
     /// The last written click on each message.
     clicks: BTreeMap<u64, WrittenClick>,
-    /// A process that goes on after a stall first handles the clicks that it has got before.
+    /// When the queue was last closed, as for a stalled process. If that process goes on, it first handles the clicks that
+    /// it has got before, so further clicks wait for a while.
     closed_at: Option<Instant>,
 }
 
@@ -49,13 +55,14 @@ struct QueuedCommand<T> {
     raw: Arc<String>,
     not_before: Instant,
     deadline: Instant,
-    /// Filled when a click's message has been read, with that time.
+    /// When a click's message was fetched, and the click's payload with that message, or the reason to give the click up.
     reading: Option<Arc<OnceLock<(Instant, PresentClick)>>>,
 }
 
 #[derive(Debug)]
 struct WrittenClick {
     id: u64,
+    /// The id of its note.
     note: u64,
     at: Instant,
 }
@@ -83,7 +90,8 @@ impl<T> CommandQueue<T> {
         self.unwritten.is_empty() && self.places.is_empty()
     }
 
-    /// Adds a payload with a marked token, which has `waited` at its owner.
+    /// Adds a held command, which has `waited` at its shard's owner. The token in `raw` has a mark by which the node knows
+    /// the bot's answers to it.
     pub fn push(&mut self, event: T, raw: Arc<String>, waited: Duration, now: Instant) {
         let Some(interaction) = HeldInteraction::read(&raw) else { return };
         let id = interaction.interaction.id;
@@ -93,7 +101,7 @@ impl<T> CommandQueue<T> {
         self.unwritten.insert(id, command);
     }
 
-    /// Takes an interaction that the process gets without a note. Held clicks on its message wait for its handler.
+    /// Takes an interaction that was not held. Held clicks on its message wait for its handler.
     pub fn note_live(&mut self, raw: &str, now: Instant) {
         let click = if self.unwritten.is_empty() { None } else { Interaction::read(raw) };
         let Some(source) = click.and_then(|click| click.source) else { return };

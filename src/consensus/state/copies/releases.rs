@@ -29,7 +29,7 @@ const FORMER_MAX: usize = 16;
 pub struct HostCode {
     /// The host's `--bot-release`.
     pub release: Option<String>,
-    /// The id of the process that has failed the host's last deploy.
+    /// The id of the process that has failed the host's last deploy, by which its output is found.
     pub failed_process: Option<u32>,
     /// A port on which the bot listened before that deploy, and on which nothing listens now.
     pub lost_port: Option<u16>,
@@ -84,7 +84,7 @@ impl State {
     /// Whether `release` would need a trial on the node, which may not have committed that release yet.
     ///
     /// A trial protects the bot only if the copies can run elsewhere meanwhile. So a release that has not passed needs a
-    /// trial only if another host's code has passed, and no node keeps its copies from moving.
+    /// trial only if another host's code has passed, and no node keeps its copies from moving, as a home does.
     #[must_use]
     pub fn would_await_trial(&self, node: NodeId, release: &str) -> bool {
         let is_other_passed_host =

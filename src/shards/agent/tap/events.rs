@@ -12,10 +12,11 @@ use super::ShardTap;
 use apolo_base::model::{Checkpoint, LogIndex, Sequence, Unpoisoned as _};
 use apolo_discord::gateway::EventName;
 
-/// How many fingerprints wait for the leader, which asks ten times a second. If more come, it begins again.
+/// How many fingerprints wait for the leader, which asks ten times a second. If more come, the leader begins its
+/// comparison again.
 const FINGERPRINTS_MAX: usize = 16_384;
 
-/// An event, as far as both sets get the same.
+/// An event with its fingerprint, a hash of the parts that are the same for an old shard and a new one.
 #[derive(Clone, Debug)]
 pub(crate) struct TappedEvent {
     pub(crate) name: EventName,

@@ -12,9 +12,9 @@ use apolo_discord::gateway::Intents;
 pub(in crate::agent) struct TapOrders {
     /// The intents of the old shards and of the new ones, while the events of both are compared.
     pub(in crate::agent) compared: Option<[Intents; 2]>,
-    /// The pause that a live shard has to keep.
+    /// The pause that an old shard has to keep, named by the log entry that has begun it.
     pub(in crate::agent) pause: Option<LogIndex>,
-    /// A side shard will never have to deliver its events up to this one.
+    /// A new shard will never have to deliver its events up to this one, because the old shards have had them.
     pub(in crate::agent) passed: Checkpoint,
 }
 

@@ -80,8 +80,9 @@ pub(super) struct EventQueue {
     reader: Option<Reader>,
     predecessor: Option<Predecessor>,
     kept_changes: Option<KeptChanges>,
-    /// The last subscription that has asked for the guilds, or whose claim has got them from an earlier owner. Its process
-    /// needs the waiting changes, so acknowledgements of earlier subscriptions go to `acknowledge_late`.
+    /// The last subscription whose process was shown the guilds, here or by the shard's earlier owner. That process has them
+    /// without the waiting changes, and still needs those. So acknowledgements of earlier subscriptions go to
+    /// `acknowledge_late`.
     last_shown: ReaderId,
     /// When the reader last made progress, or had nothing to do.
     heard: Instant,
@@ -263,7 +264,8 @@ impl EventQueue {
     pub(super) fn drop_oldest(&mut self, reason: DropReason) {
         let Some(oldest) = self.entries.front_mut() else { return };
         self.gap.until = self.gap.until.max(Some(oldest.position));
-        // Even if it was sent, no process has handled it.
+        // No process has handled the event, even if it was sent, so `pop_closed` must see it as waiting. `may_be_held` still
+        // tells `repeats` whether a process may have read it.
         oldest.may_be_held &= oldest.stage == Stage::Waiting;
         oldest.stage = Stage::Waiting;
         self.discard(0, reason);
@@ -302,6 +304,8 @@ impl EventQueue {
         entry.raw = None;
     }
 
+    /// Removes the closed entries at the front. During a gap, it remembers those that the shard's next owner must not skip:
+    /// unsent events, and changes of guilds, which a process needs in order.
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
             let is_missed = entry.stage == Stage::Waiting || !entry.may_be_skipped();
