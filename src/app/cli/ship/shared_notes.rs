@@ -2,7 +2,7 @@
 //!
 //! | | goes to |
 //! |---|---|
-//! | everything, if only one worktree was shipped | that worktree |
+//! | everything, if only one worktree was shipped, and none that is gone | that worktree |
 //! | otherwise, the passed and the previous commit | each worktree whose reflog shows that it has shipped them |
 //! | otherwise, the builds | none |
 //! | remembered machines, with their build | none, because typing a command leaves no trace in a worktree |
@@ -14,6 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
     fs::File,
+    slice,
 };
 
 use super::{
@@ -54,7 +55,7 @@ pub(super) async fn separate(git: &Git) -> Result<(), String> {
     let own = Worktree::of(git).await?;
     let common_dir = git.path(&["--git-common-dir"]).await?;
     let worktrees = Worktree::all(&common_dir);
-    if worktrees.len() > 1 && has_shared_notes(git).await? {
+    if has_shared_notes(git).await? && (worktrees.len() > 1 || has_strangers_notes(git).await?) {
         let path = common_dir.join(DIVISION_LOCK_FILE);
         let cannot_lock = |why| format!("can't lock {}: {why}; try again", path.display());
         let lock = File::create(&path).map_err(|error| cannot_lock(error.to_string()))?;
@@ -90,6 +91,12 @@ async fn has_shared_notes(git: &Git) -> Result<bool, String> {
     Ok(!git.matching_settings(OLD_KEYS).await.is_empty() || !git.refs(&OLD_REFS).await?.is_empty())
 }
 
+/// Whether the only worktree has the notes of one that has been removed.
+async fn has_strangers_notes(git: &Git) -> Result<bool, String> {
+    let traces = Traces::of(git, Worktree::of(git).await?).await;
+    Ok(traces.lacks_passed_commit(&git.refs(&OLD_REFS).await?))
+}
+
 /// Each note is copied before it is removed, so the next run can finish a division that has broken off.
 async fn divide(git: &Git, worktrees: Vec<Worktree>) -> Result<(), String> {
     let mut shipped = Vec::new();
@@ -100,8 +107,13 @@ async fn divide(git: &Git, worktrees: Vec<Worktree>) -> Result<(), String> {
             shipped.push(traces);
         }
     }
-    let obsolete = copy_settings(git, &shipped).await?;
-    git.set_refs(&divided_refs(&git.refs(&OLD_REFS).await?, &shipped)).await?;
+    let old = git.refs(&OLD_REFS).await?;
+    let sole_owner = match &shipped[..] {
+        [only] if !only.lacks_passed_commit(&old) => Some(only),
+        _ => None,
+    };
+    let obsolete = copy_settings(git, &shipped, sole_owner).await?;
+    git.set_refs(&divided_refs(&old, &shipped, sole_owner)).await?;
     for key in obsolete {
         git.text(&["config", "--local", "--unset-all", &key]).await?;
     }
@@ -109,7 +121,11 @@ async fn divide(git: &Git, worktrees: Vec<Worktree>) -> Result<(), String> {
 }
 
 /// Returns the keys that are not the main worktree's.
-async fn copy_settings(git: &Git, shipped: &[Traces]) -> Result<Vec<String>, String> {
+async fn copy_settings(
+    git: &Git,
+    shipped: &[Traces],
+    sole_owner: Option<&Traces>,
+) -> Result<Vec<String>, String> {
     let settings = git.matching_settings(OLD_KEYS).await;
     let has_machines = settings.keys().any(|key| key.ends_with(".machine"));
     let mut ownerless = BTreeMap::<&str, BTreeSet<&String>>::new();
@@ -120,8 +136,7 @@ async fn copy_settings(git: &Git, shipped: &[Traces]) -> Result<Vec<String>, Str
             // It says which folder's refs have the plain names.
             "folder" => shipped,
             "machine" | "build" if has_machines => &[],
-            _ if shipped.len() == 1 => shipped,
-            _ => &[],
+            _ => sole_owner.map_or(&[], slice::from_ref),
         };
         for owner in owners.iter().filter(|owner| !owner.worktree.is_main()) {
             owner.worktree.settings(git).replace_settings(key, values).await?;
@@ -146,12 +161,13 @@ async fn copy_settings(git: &Git, shipped: &[Traces]) -> Result<Vec<String>, Str
 fn divided_refs(
     old: &BTreeMap<String, Commit>,
     shipped: &[Traces],
+    sole_owner: Option<&Traces>,
 ) -> BTreeMap<String, Option<Commit>> {
     let mut new = BTreeMap::new();
     for (full_name, commit) in old {
         let name = full_name.trim_start_matches(REFS);
         let mut set = |name| new.insert(name, Some(commit.clone()));
-        if let [only] = shipped {
+        if let Some(only) = sole_owner {
             set(only.worktree.reference(name));
         } else {
             set(format!("{REFS}shared/{name}"));
@@ -183,6 +199,13 @@ impl Traces {
         };
         let moves = String::from_utf8_lossy(&reflog).lines().filter_map(head_move).collect();
         Self { has_lock_file: worktree.git_dir.join(LOCK_FILE).exists(), worktree, moves }
+    }
+
+    /// Whether one of the `old` refs names a passed commit that this worktree has never had. An empty reflog shows nothing.
+    fn lacks_passed_commit(&self, old: &BTreeMap<String, Commit>) -> bool {
+        let has_had = |commit: &Commit| self.moves.iter().any(|step| step.to == commit.id());
+        let mut passed = old.iter().filter(|(name, _)| name.ends_with("/passed"));
+        !self.moves.is_empty() && passed.any(|(_, commit)| !has_had(commit))
     }
 
     /// Whether the last run here has ended at `passed`, and a run here has gone there from `previous`.

@@ -127,6 +127,18 @@ async fn of_two_worktrees_that_version_0_7_has_shipped_none_gets_the_others_note
     }
 }
 
+#[tokio::test]
+async fn the_notes_of_a_worktree_that_is_gone_do_not_go_to_the_remaining_one() {
+    let clones = worktrees();
+    ship_with_0_7(&clones, REAL, "v2", "v1");
+    ship_with_0_7(&clones, TEST, "v3 v4", "v3");
+
+    clones.on_machine("git worktree remove --force ../test");
+
+    assert_eq!(versions(&clones, REAL).await, "2");
+    assert!(clones.try_open_at(REAL, None).await.is_err());
+}
+
 /// Lets git's own commands in the fixtures clone a submodule from a folder.
 const FROM_FOLDERS: &str = "export GIT_ALLOW_PROTOCOL=file";
 
