@@ -61,6 +61,24 @@ for (const { name, command, files, signal } of RUNNERS) {
   });
 }
 
+for (const command of rare(['npm', 'start'])) {
+  it('a task of turbo that has not logged in does not outlive a killed node', async (test) => {
+    const files = monorepo('node');
+    files['package.json'].workspaces.push('web');
+    files['web/package.json'] = { name: 'web', scripts: { start: 'echo $$ >id; mv id pid; exec sleep 600' } };
+    const stage = await arrange(test, command, files);
+    const file = join(stage.folder, 'web/pid');
+    await stage.until('the task runs', () => existsSync(file));
+    const pid = Number(readFileSync(file, 'utf8'));
+    assert.ok(runs(pid));
+
+    stage.signal('node', 'SIGKILL');
+    await stage.ended('node');
+
+    await stage.until('the task has ended', () => !runs(pid));
+  });
+}
+
 for (const command of rare(PM2, ['pm2', 'start', '--no-daemon', 'ecosystem.json'])) {
   it(`\`${command.join(' ')}\` leaves another pm2 and its programs alone`, async (test) => {
     const stage = new Stage(1);

@@ -1,6 +1,6 @@
 //! Ends processes when their parent ends.
 
-use std::{path::Path, process::Stdio};
+use std::process::Stdio;
 
 use rustix::process::{Pid, getppid};
 use tokio::process::{Child, Command};
@@ -8,11 +8,13 @@ use tokio::process::{Child, Command};
 use super::CommandFailure;
 use apolo_base::system;
 
-/// The shell of a [`GroupTether`]. A report may name an id that another process has by now, so the session must match.
-const WATCH: &str = r#"trap '' HUP INT TERM; read -r line; kill -9 "-$1"
-session=$1
-for report in ${2:+"$2"/bot-*}; do
-  read -r stat <"/proc/${report##*-}/stat" && set -- ${stat##*) } && [ "$4" = "$session" ] && kill -9 "-$3"
+/// Kills the group `$1` when its input ends.
+const KILL_GROUP: &str = r#"trap '' HUP INT TERM; read -r line; kill -9 "-$1""#;
+
+/// Then kills the other groups of the session `$1`. In `stat`, the state, the parent, the group and the session follow the name.
+const KILL_SESSION: &str = r#"session=$1
+for file in /proc/[0-9]*/stat; do
+  read -r stat <"$file" && set -- ${stat##*) } && [ "$4" = "$session" ] && kill -9 "-$3"
 done"#;
 
 /// Lets this process be killed once the process `parent` has ended, even if that was killed.
@@ -34,14 +36,17 @@ pub(super) struct GroupTether(Option<Child>);
 
 impl GroupTether {
     pub(super) fn of(group: Pid) -> Self {
-        Self::with_bot(group, None)
+        Self::running(KILL_GROUP, group)
     }
 
-    /// For a group that leads a session. On Linux, this also kills the session's other groups in which a bot has logged in,
-    /// as under turbo. `reports` is the folder in which the scripts name these processes.
-    pub(super) fn with_bot(group: Pid, reports: Option<&Path>) -> Self {
+    /// For a group that leads a session. On Linux, this also kills the session's other groups, such as the tasks of turbo.
+    pub(super) fn of_session(leader: Pid) -> Self {
+        Self::running(&format!("{KILL_GROUP}\n{KILL_SESSION}"), leader)
+    }
+
+    fn running(script: &str, group: Pid) -> Self {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WATCH, "sh", &group.as_raw_pid().to_string()]).args(reports).env_clear();
+        shell.args(["-c", script, "sh", &group.as_raw_pid().to_string()]).env_clear();
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Self(shell.spawn().ok())
     }

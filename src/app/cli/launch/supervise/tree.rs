@@ -56,7 +56,6 @@ impl ProcessGroup {
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let group = group.expect("a process that was not waited for has an id");
         bot_groups().push(group);
-        let tether = GroupTether::with_bot(group, reports.as_deref().map(ProcessReports::path));
         Ok(Self {
             child,
             group,
@@ -65,7 +64,7 @@ impl ProcessGroup {
             reports,
             terminal,
             output: PassedOutput::default(),
-            _tether: tether,
+            _tether: GroupTether::of_session(group),
         })
     }
 }
