@@ -45,18 +45,16 @@ impl Launcher for BotCommand {
             told.extend(url.map(|url| (BOT_URL_VARIABLE, url.into())));
         }
         if let Some(BotShard { index, total }) = shard {
-            told.push(("APOLO_BOT_SHARD", format!("{index}/{total}").into()));
+            told.extend([
+                ("SHARD_ID", index.to_string().into()),
+                ("SHARDS", format!("[{index}]").into()),
+                ("SHARD_COUNT", total.to_string().into()),
+                ("APOLO_BOT_SHARD", format!("{index}/{total}").into()),
+            ]);
         }
         let reports = self.processes.add().ok();
         told.extend(reports.as_ref().map(|folder| ("APOLO_PROCESS_REPORTS", folder.path().into())));
         let mut process = self.process_with(&["--own-session"], told);
-        if let Some(BotShard { index, total }) = shard {
-            process.envs([
-                ("SHARD_ID", index.to_string()),
-                ("SHARDS", format!("[{index}]")),
-                ("SHARD_COUNT", total.to_string()),
-            ]);
-        }
         let reads_input = shard.is_none_or(|shard| shard.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
         let capture = node.and_then(|node| {
