@@ -1,5 +1,7 @@
 //! Judges the interactions of the last minute, and compares them with earlier ones. Pure.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::usual::{FALL_DEVIATIONS, UsualShare, is_fall};
@@ -17,6 +19,9 @@ const CONFIRMED_MS: u32 = ANSWERABLE_MS + 1_000;
 
 /// Fewer commands in a row may be ones that the bot ignores on purpose, such as clicks on an old message.
 const UNANSWERED_RUN_MIN: u32 = 20;
+
+/// The least time from the first command of a run to its last.
+const UNANSWERED_RUN_SPAN_MIN: Duration = Duration::from_mins(1);
 
 /// A bot that usually ignores many commands needs a run that is this unlikely.
 const UNANSWERED_RUN_CHANCE_MAX: f64 = 1e-6;
@@ -49,17 +54,30 @@ enum KnownAnswers {
 struct UnansweredRun {
     /// How many of them have left the last minute.
     expired: u32,
+    /// When the first of them left it.
+    first_expired_at: Option<Instant>,
+    /// Whether one of them came a minute after the first. A shorter run may be one user's clicks on a dead button.
+    is_lasting: bool,
     /// The usual share before the run, which lowers it.
     usual_per_mille: Option<u32>,
 }
 
 impl UnansweredRun {
-    /// Its length with the `recent` commands, if it is older than a minute and too long to be chance.
+    /// Takes the commands that have just `expired`, and the number of `recent` ones.
+    fn extend(&mut self, expired: u32, recent: u32, now: Instant) {
+        self.expired = self.expired.saturating_add(expired);
+        if self.expired > 0 {
+            let first = *self.first_expired_at.get_or_insert(now);
+            self.is_lasting |= recent > 0 && now >= first + UNANSWERED_RUN_SPAN_MIN;
+        }
+    }
+
+    /// Its length with the `recent` commands, if it is lasting, and too long to be chance.
     fn alarming_length(&self, recent: u32) -> Option<u32> {
         let length = self.expired.saturating_add(recent);
         let ignored = 1.0 - f64::from(self.usual_per_mille.unwrap_or(1_000)) / 1_000.0;
         let is_unlikely = ignored.powf(f64::from(length)) <= UNANSWERED_RUN_CHANCE_MAX;
-        (self.expired > 0 && length >= UNANSWERED_RUN_MIN && is_unlikely).then_some(length)
+        (self.is_lasting && length >= UNANSWERED_RUN_MIN && is_unlikely).then_some(length)
     }
 }
 
@@ -88,9 +106,12 @@ impl CommandHistory {
         let expired = count(expired, uses_gateway);
         if recent.iter().any(|ages| ages.at(Received).zip(ages.at(Answered)).is_some()) {
             self.answers = KnownAnswers::Seen;
-            self.run = UnansweredRun { expired: 0, usual_per_mille: self.usual.per_mille() };
+            self.run = UnansweredRun {
+                usual_per_mille: self.usual.per_mille(),
+                ..UnansweredRun::default()
+            };
         } else {
-            self.run.expired = self.run.expired.saturating_add(expired.unanswered);
+            self.run.extend(expired.unanswered, view.unanswered, now);
         }
         let run = self.run.alarming_length(view.unanswered);
         match self.answers {
@@ -162,8 +183,6 @@ fn has_fallen(view: &CommandsView) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const IN_TIME: StageAges = StageAges([Some(0), Some(5), Some(105), Some(135)]);
@@ -236,7 +255,7 @@ mod tests {
 
     #[test]
     fn twenty_unanswered_commands_in_a_row_are_a_fall_without_a_usual_share() {
-        for (each_minute, minute) in [(20, 2), (2, 10)] {
+        for (each_minute, minute) in [(20, 3), (2, 10)] {
             let mut minutes = vec![vec![IGNORED; each_minute]; 30];
             minutes[0] = vec![IN_TIME];
             let mut history = CommandHistory::default();
@@ -245,6 +264,16 @@ mod tests {
             assert!(history.unanswered_in_a_row >= Some(20));
             assert!(!history.judge(&[IN_TIME], &[], true, Instant::now()).unwrap().fallen);
         }
+    }
+
+    #[test]
+    fn one_burst_of_clicks_on_a_dead_button_is_no_fall() {
+        let mut minutes = vec![Vec::new(); 10];
+        minutes[0] = vec![IN_TIME; 3];
+        minutes[1] = vec![IGNORED; 15];
+        minutes[2] = vec![IGNORED; 15];
+
+        assert_eq!(first_fall(&mut CommandHistory::default(), &minutes), None);
     }
 
     #[test]
@@ -269,7 +298,7 @@ mod tests {
 
         history.expect_answers();
 
-        assert_eq!(first_fall(&mut history, &minutes), Some(1));
+        assert_eq!(first_fall(&mut history, &minutes), Some(2));
         let later = Instant::now() + Duration::from_mins(61);
         assert_eq!(history.judge(&minutes[0], &minutes[0], true, later), None);
         history.expect_answers();
