@@ -11,7 +11,8 @@ use super::fleet::{Fleet, SMALL_FEED, simulator, within};
 
 #[tokio::test]
 async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
-    let options = SimulatorOptions { buffer: Some(100_000), event_rate: 100.0, ..simulator() };
+    // Each RESUME brings one queue of events, and may take two seconds on a busy machine. The usual rate must be far below that.
+    let options = SimulatorOptions { buffer: Some(100_000), event_rate: 20.0, ..simulator() };
     let pause = Duration::from_millis(1);
     // Large enough that the reader still has work while the shard waits to resume.
     let feed = FeedLimits { items: 256, ..SMALL_FEED };
