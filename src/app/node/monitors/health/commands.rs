@@ -299,7 +299,7 @@ mod tests {
         history.expect_answers();
 
         assert_eq!(first_fall(&mut history, &minutes), Some(2));
-        let later = Instant::now() + Duration::from_mins(61);
+        let later = Instant::now() + Duration::from_mins(62);
         assert_eq!(history.judge(&minutes[0], &minutes[0], true, later), None);
         history.expect_answers();
         assert_eq!(first_fall(&mut history, &minutes), None);
