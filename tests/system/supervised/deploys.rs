@@ -21,6 +21,7 @@ await import(process.env.BOT);
 /// Listens on the port in its argument once it has logged in.
 const HOLDS_PORT: &str = r#"
 import { createServer } from "node:net";
+console.log(`server ${process.pid}`);
 await import(process.env.BOT);
 createServer().on("error", (it) => console.log(`port ${it.code}`)).listen(process.argv[2], () => console.log("port open"));
 "#;
@@ -80,6 +81,7 @@ async fn under_start_first_a_taken_port_fails_the_deploy_although_the_bot_catche
 
     bot.says(&format!("the old process goes on: the new process needs port {port}")).await;
     assert!(bot.said().contains("`--deploy stop-first`, or share the port with SO_REUSEPORT"));
+    has_ended(bot.pid("server", 1).await).await;
     bot.message_reaches(old).await;
 }
 
