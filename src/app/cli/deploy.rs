@@ -60,9 +60,12 @@ const CONFLICTS: [&str; 6] =
     ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
 
 /// What a deploy has to show.
+#[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum DeployUpdate {
     Line(String),
     Warning(String),
+    /// A warning that the machines do not all have the same code.
+    OtherCode(String),
 }
 
 /// How far a deploy has come.
@@ -83,7 +86,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = arguments.flags.client_for_bot()?;
     let show = async |update| match update {
         DeployUpdate::Line(line) => say(line),
-        DeployUpdate::Warning(warning) => {
+        DeployUpdate::Warning(warning) | DeployUpdate::OtherCode(warning) => {
             warn(&warning);
             Ok(())
         }
@@ -200,8 +203,8 @@ async fn conclude(
     failure: Option<&str>,
     show: &impl AsyncFn(DeployUpdate) -> Result<(), CommandFailure>,
 ) -> Result<(), CommandFailure> {
-    for warning in &copies.warnings {
-        show(DeployUpdate::Warning(warning.clone())).await?;
+    for warning in warnings(copies) {
+        show(warning).await?;
     }
     let Some(why) = failure else {
         let done = format!("deployed: {0} of {0} replaced and ready", copies.wanted);
@@ -213,6 +216,18 @@ async fn conclude(
         }
     }
     Err(failed(why, copies))
+}
+
+/// The warnings of the status.
+pub(super) fn warnings(copies: &CopiesView) -> Vec<DeployUpdate> {
+    let update = |warning: &String| {
+        if copies.code_differences.contains(warning) {
+            DeployUpdate::OtherCode(warning.clone())
+        } else {
+            DeployUpdate::Warning(warning.clone())
+        }
+    };
+    copies.warnings.iter().map(update).collect()
 }
 
 /// The nodes' notes about a deploy that are not in `shown` yet.

@@ -9,7 +9,7 @@ use super::{
     client::ApiClient,
     deploy::{
         ASK_EVERY, CAUSE_WITHIN, DeployUpdate, SILENCE_MAX, SUPERSEDED, awaits_discord, failed,
-        last_lines, new_notes, no_progress, step_within,
+        last_lines, new_notes, no_progress, step_within, warnings,
     },
 };
 use apolo_base::model::escaped;
@@ -35,8 +35,8 @@ pub(super) async fn run(
         return Err(CommandFailure::failed(why)
             .help("It runs the code that it has found on its machine. Deploy again to try that."));
     }
-    for warning in copies(client).await.warnings {
-        show(DeployUpdate::Warning(warning)).await?;
+    for warning in warnings(&copies(client).await) {
+        show(warning).await?;
     }
     let done = format!("deployed: {} is replaced and ready", escaped(&name(&begun)));
     show(DeployUpdate::Line(done)).await

@@ -45,7 +45,7 @@ pub(crate) use admin::peer_status::fuzz;
 
 pub(crate) use admin::logs::{BotOutput, ProcessOutput};
 #[cfg(feature = "cli")]
-pub(crate) use admin::shipping::{COMMIT_IS_MISSING, SHIP_NAMESPACE};
+pub(crate) use admin::shipping::SHIP_NAMESPACE;
 pub(crate) use apolo_ports::api::DeployOptions;
 pub(crate) use apolo_ports::listener::free_port;
 pub(crate) use apolo_ports::proxy::{BotStart, ClaimBar, StartId, StoppedEvents};

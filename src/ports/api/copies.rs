@@ -31,6 +31,9 @@ pub struct CopiesView {
     pub switches: u32,
     /// Warnings about the bot itself, such as a home for which it waits, or code that differs between machines.
     pub warnings: Vec<String>,
+    /// Those of the warnings that say that the machines do not all have the same code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub code_differences: Vec<String>,
     /// The note that says where a bot with a home stays. This needs no action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stay: Option<String>,
@@ -165,9 +168,12 @@ pub(crate) fn update_readiness(view: &StatusView) -> Readiness {
 }
 
 impl CopiesView {
-    /// How a warning begins if the machines do not have the same code.
+    /// Adds a warning that the machines do not all have the same code, if there is one.
     #[doc(hidden)]
-    pub const CODE_DIFFERS: &str = "the bot's code differs between";
+    pub fn warn_of_other_code(&mut self, warning: Option<String>) {
+        self.warnings.extend(warning.clone());
+        self.code_differences.extend(warning);
+    }
 
     /// Keeps at most `rows_max` rows, preferably those that need attention.
     pub fn abridge(&mut self, rows_max: usize) {

@@ -87,7 +87,8 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
         switches: state.bot_stop().switches,
-        warnings: super::findings::warnings(state, FileNames::Hidden),
+        warnings: super::findings::warnings(state),
+        code_differences: Vec::new(),
         stay: super::homes::stay_note(state),
         awaited_node: super::homes::awaited_node(state),
         start_obstacle: super::homes::obstacle(state),
@@ -106,7 +107,8 @@ pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
             .as_ref()
             .and_then(|release| super::findings::of_release(state, own.id, release)),
     };
-    view.warnings.extend(super::shipping::note(state));
+    view.warn_of_other_code(super::findings::differing_code(state, FileNames::Hidden));
+    view.warn_of_other_code(super::shipping::note(state));
     Some(view)
 }
 

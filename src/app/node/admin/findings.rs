@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use apolo_base::model::NodeId;
 use apolo_consensus::state::State;
 use apolo_consensus::state::copies::CodeVersion;
-use apolo_ports::api::{CopiesView, GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
+use apolo_ports::api::{GatewayView, NodeDiagnosis, StatusView, Trouble, TroubleKind};
 
 /// For this long, a failed copy stops an update that has no `--bot-release`. Then it is only a note.
 const FAILURE_WARNS_FOR: Duration = Duration::from_secs(60);
@@ -24,12 +24,11 @@ pub(in crate::app::node) enum FileNames {
     Hidden,
 }
 
-/// All warnings, for the status.
-pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
+/// The warnings for the status, except that of [`differing_code`].
+pub(super) fn warnings(state: &State) -> Vec<String> {
     let mut nodes: Vec<_> = state.nodes().iter().collect();
     nodes.sort_by_key(|(_, node)| &node.name);
     let mut warnings = super::homes::warnings(state);
-    let mut versions = Vec::new();
     let mut has_launcher = false;
     for (&id, node) in nodes {
         let (Some(findings), name) = (state.findings_of(id), &node.name) else { continue };
@@ -43,12 +42,10 @@ pub(super) fn warnings(state: &State, files: FileNames) -> Vec<String> {
                  still held it: deploy again, and set --deploy stop-first"
             ));
         }
-        versions.extend(findings.code.as_ref().map(|code| (name.as_str(), code)));
     }
     if has_launcher {
         warnings.push(LAUNCHER.to_owned());
     }
-    warnings.extend(differing_code(&versions, files));
     warnings
 }
 
@@ -61,13 +58,16 @@ pub(in crate::app::node) fn sources_differ(state: &State) -> bool {
     checksums.any(|other| Some(other) != first)
 }
 
-/// Replaces each warning by its form with the names of files.
+/// Replaces the warning about source files by its form with their names.
 pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
-    let [hidden, shown] = [FileNames::Hidden, FileNames::Shown].map(|names| warnings(state, names));
-    let mut named: BTreeMap<_, _> = hidden.into_iter().zip(shown).collect();
-    for warning in gateway.copies.iter_mut().flat_map(|copies| &mut copies.warnings) {
-        if let Some(named) = named.remove(&*warning) {
-            *warning = named;
+    let [hidden, shown] =
+        [FileNames::Hidden, FileNames::Shown].map(|names| differing_code(state, names));
+    let (Some(copies), Some(hidden), Some(shown)) = (&mut gateway.copies, hidden, shown) else {
+        return;
+    };
+    for warning in copies.warnings.iter_mut().chain(&mut copies.code_differences) {
+        if *warning == hidden {
+            warning.clone_from(&shown);
         }
     }
 }
@@ -128,9 +128,13 @@ pub(super) fn of_release(state: &State, id: NodeId, release: &str) -> Option<Str
     })
 }
 
-fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> Option<String> {
+/// The warning if the hosts have different source files.
+pub(super) fn differing_code(state: &State, file_names: FileNames) -> Option<String> {
+    let hosts = state.nodes().iter().filter(|(id, _)| state.is_host(**id));
+    let versions =
+        hosts.filter_map(|(id, node)| Some((&*node.name, state.findings_of(*id)?.code.as_ref()?)));
     let mut groups: BTreeMap<u32, (Vec<&str>, &CodeVersion)> = BTreeMap::new();
-    for &(name, code) in versions {
+    for (name, code) in versions.collect::<BTreeMap<_, _>>() {
         groups.entry(code.checksum).or_insert_with(|| (Vec::new(), code)).0.push(name);
     }
     let described = groups.values().map(|(names, CodeVersion { files, newest, .. })| {
@@ -144,9 +148,8 @@ fn differing_code(versions: &[(&str, &CodeVersion)], file_names: FileNames) -> O
     described.sort_unstable();
     (described.len() > 1).then(|| {
         format!(
-            "{} {}: a copy runs the code that it finds, so put the same on every machine, \
+            "the bot's code differs between {}: a copy runs the code that it finds, so put the same on every machine, \
              and deploy",
-            CopiesView::CODE_DIFFERS,
             described.join(" and ")
         )
     })
@@ -159,10 +162,7 @@ mod tests {
     use apolo_consensus::state::copies::{
         ControlCommand, CopyCommand, HostCode, HostFindings, fixtures::Hosts,
     };
-
-    fn warnings(state: &State) -> Vec<String> {
-        super::warnings(state, FileNames::Shown)
-    }
+    use apolo_ports::api::CopiesView;
 
     #[test]
     fn hosts_are_grouped_by_their_code_and_a_lost_one_does_not_count() {
@@ -175,11 +175,12 @@ mod tests {
 
         let expected =
             "between node-1, node-3 (files: 1, newest: a.js) and node-2 (files: 2, newest: a.js):";
-        assert!(warnings(&hosts.0)[0].contains(expected), "{:?}", warnings(&hosts.0));
-        assert!(!super::warnings(&hosts.0, FileNames::Hidden)[0].contains("a.js"));
+        let shown = differing_code(&hosts.0, FileNames::Shown).unwrap();
+        assert!(shown.contains(expected), "{shown}");
+        assert!(!differing_code(&hosts.0, FileNames::Hidden).unwrap().contains("a.js"));
         hosts.lose(2);
 
-        assert_eq!(warnings(&hosts.0), [""; 0]);
+        assert_eq!(differing_code(&hosts.0, FileNames::Shown), None);
     }
 
     #[test]

@@ -5,9 +5,6 @@ use apolo_consensus::state::{Drain, State, kv::KeyPath};
 /// The key-value namespace with a key for each of them.
 pub(crate) const SHIP_NAMESPACE: &str = "apolo-ship";
 
-/// How the note begins.
-pub(crate) const COMMIT_IS_MISSING: &str = "the last shipped commit is missing";
-
 /// `None` if there is no such node.
 pub(super) fn note(state: &State) -> Option<String> {
     let drained = state.nodes().values().filter(|node| {
@@ -20,7 +17,7 @@ pub(super) fn note(state: &State) -> Option<String> {
     }
     names.sort_unstable();
     Some(format!(
-        "{COMMIT_IS_MISSING} on {}, so the bot runs there only as a last resort: run `apolo ship` again",
+        "the last shipped commit is missing on {}, so the bot runs there only as a last resort: run `apolo ship` again",
         names.join(", ")
     ))
 }

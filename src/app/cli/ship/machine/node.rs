@@ -26,12 +26,12 @@ use crate::app::cli::{
     },
     stop,
 };
-use crate::app::node::{COMMIT_IS_MISSING, SHIP_NAMESPACE, ShipStop};
+use crate::app::node::{SHIP_NAMESPACE, ShipStop};
 use apolo_base::config::{ClientFlags, Config};
 use apolo_base::data_dir::{self, PASSED_COMMIT};
 use apolo_base::model::whole_millis;
 use apolo_ports::api::{
-    CopiesView, DeployOptions, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText, ReplacementView,
+    DeployOptions, Expected, KvAsk, KvDone, KvRequest, KvRow, KvText, ReplacementView,
 };
 
 /// More nodes than a cluster has.
@@ -61,7 +61,7 @@ pub(super) struct OwnNode {
     stop_lock: Option<File>,
     reporter: Reporter,
     /// The status repeats its warnings after each process that is replaced.
-    shown_warnings: RefCell<BTreeSet<String>>,
+    shown_warnings: RefCell<BTreeSet<DeployUpdate>>,
 }
 
 impl OwnNode {
@@ -154,10 +154,10 @@ impl OwnNode {
             replace::follow(&client, &begun, self.options(is_urgent), &show),
         )
         .await;
-        for warning in replace::copies(&client).await.warnings {
+        for warning in deploy::warnings(&replace::copies(&client).await) {
             let is_new = self.shown_warnings.borrow_mut().insert(warning.clone());
             if is_new {
-                self.show(DeployUpdate::Warning(warning)).await;
+                self.show(warning).await;
             }
         }
         match ended.map_err(|_| self.too_slow())?.map_err(|failure| failure.message())? {
@@ -331,12 +331,7 @@ impl OwnNode {
     async fn show(&self, update: DeployUpdate) {
         let line = match update {
             // The other machines get the commit next.
-            DeployUpdate::Warning(warning)
-                if warning.starts_with(CopiesView::CODE_DIFFERS)
-                    || warning.starts_with(COMMIT_IS_MISSING) =>
-            {
-                return;
-            }
+            DeployUpdate::OtherCode(_) => return,
             DeployUpdate::Warning(warning) => format!("warning: {warning}"),
             DeployUpdate::Line(line) => line.replace('\t', "    "),
         };

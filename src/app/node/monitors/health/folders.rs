@@ -21,13 +21,18 @@ pub(super) fn add_to(
     }
     // Other sources have another build too.
     if !sources_differ {
-        copies.warnings.extend(difference(
+        copies.warn_of_other_code(difference(
             folders,
             |folder| folder.packages,
             "installed packages",
             "install",
         ));
-        copies.warnings.extend(difference(folders, |folder| folder.built, "built files", "build"));
+        copies.warn_of_other_code(difference(
+            folders,
+            |folder| folder.built,
+            "built files",
+            "build",
+        ));
     }
 }
 
@@ -47,8 +52,7 @@ fn difference(
     groups.sort_unstable();
     (groups.len() > 1).then(|| {
         format!(
-            "{} {} in its {what}: a copy runs the code that it finds, so {verb} on every machine",
-            CopiesView::CODE_DIFFERS,
+            "the bot's code differs between {} in its {what}: a copy runs the code that it finds, so {verb} on every machine",
             groups.join(" and ")
         )
     })
@@ -68,5 +72,6 @@ mod tests {
 
         let [only] = &copies.warnings[..] else { panic!("{:?}", copies.warnings) };
         assert!(only.contains("between a, c and b in its built files"), "{only}");
+        assert_eq!(copies.code_differences, copies.warnings);
     }
 }
