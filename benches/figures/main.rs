@@ -42,6 +42,7 @@ mod resume;
 mod scale;
 mod server;
 mod starts;
+mod status;
 mod throughput;
 mod transcoder;
 mod usage;
@@ -150,6 +151,8 @@ enum Group {
     Rest,
     /// From start to READY, and from a kill to RESUMED, with 64 shards.
     Starts,
+    /// `apolo status` while 1,000 and 10,000 shards start on one node.
+    Status,
     /// 448 shards with 1,000,000 guilds.
     Volume,
     /// A discord.js bot that restarts beside its node (needs `node` and `npm ci --prefix tests/libraries`), and the size of
@@ -201,6 +204,7 @@ impl Group {
             Self::Churn => churn::measure(report),
             Self::Rest => rest::measure(report, rounds),
             Self::Starts => starts::measure(report, rounds),
+            Self::Status => status::measure(report),
             Self::Volume => volume::measure(report),
             Self::Guilds => guilds::measure(report, rounds),
             Self::GuildEvents => throughput::with_copy(report, rounds),
