@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -34,6 +34,7 @@ class Chat {
   /** @param {string[]} words */
   async open(context, words) {
     const cwd = mkdtempSync(join(tmpdir(), 'apolo-chat-'));
+    this.folder = cwd;
     const env = { PATH, XDG_CACHE_HOME: cwd, TMPDIR: cwd };
     const browser = await launch();
     this.dev = spawn(APOLO, ['dev', '--guilds=2', '--event-rate=0', '--gateway-addr=127.0.0.1:0', ...words], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] });
@@ -252,3 +253,15 @@ for (const nodes of [1, 3]) {
     assert.deepEqual(await once(chat.dev, 'exit'), [0, null]);
   });
 }
+
+const MAY_HANG = ['sh', '-c', 'if [ -e broken ]; then exec sleep 600; fi; exec "$@"', 'sh', ...BOTS['discord.js']];
+chatTest('page: a deploy of code that never logs in fails', ['--nodes=3', '--shards=1', '--', ...MAY_HANG], async (chat) => {
+  await chat.until(() => chat.said.includes('\ncopied '));
+  await chat.ask('!pid');
+  writeFileSync(join(chat.folder, 'broken'), '');
+
+  await chat.page.locator('#deploy-bot').click();
+
+  await chat.sees('has not logged in', '.note');
+  assert.ok(!(await chat.texts('.note')).some((note) => note.includes('the deploy is done')));
+});

@@ -65,7 +65,7 @@ fn the_chat_shows_the_note_of_a_command_that_waits_for_the_killed_bot() {
 }
 
 #[test]
-#[ignore = "starts three runs, and waits for deploys"]
+#[ignore = "starts four runs, and waits for deploys"]
 fn the_chat_draws_everything_and_kills_and_deploys_the_bot() {
     chat("page", "npm", "tests/libraries");
 }

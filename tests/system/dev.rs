@@ -170,7 +170,8 @@ fn a_node_whose_dev_has_ended_already_does_not_start() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut node = apolo();
     // Process 1 exists, but it is not this node's parent.
-    node.args(["join", "--end-with=1", "--data-dir"]).arg(dir.path());
+    node.args(["exec", "--end-with=1", "--"]).arg(apolo().get_program());
+    node.args(["join", "--data-dir"]).arg(dir.path());
 
     let output = node.output().expect("the binary was built for this test");
 

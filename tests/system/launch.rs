@@ -20,13 +20,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// A command of apolo that runs in a folder, with its output in a file there.
-struct Launched {
+pub(crate) struct Launched {
     process: Child,
     output: PathBuf,
 }
 
 impl Launched {
-    fn start(folder: &Path, words: &[&str], variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(folder: &Path, words: &[&str], variables: &[(&str, &str)]) -> Self {
         let output = folder.join("output");
         let file = File::create(&output).expect("a file");
         let mut command = apolo();
@@ -44,18 +44,18 @@ impl Launched {
         Self::start(folder, &words.chain(more.iter().copied()).collect::<Vec<_>>(), variables)
     }
 
-    fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         fs::read_to_string(&self.output).expect("a file")
     }
 
     /// Runs another command of apolo in a folder, with the same cache.
-    fn beside(&self, folder: &Path, words: &[&str]) -> Output {
+    pub(crate) fn beside(&self, folder: &Path, words: &[&str]) -> Output {
         let temporary = self.output.parent().expect("a folder");
         apolo().args(words).current_dir(folder).env("TMPDIR", temporary).output().expect("it runs")
     }
 
     /// The rest of each line that begins with this word.
-    fn reported(&self, word: &str) -> Vec<String> {
+    pub(crate) fn reported(&self, word: &str) -> Vec<String> {
         let start = format!("{word} ");
         self.said()
             .lines()
@@ -65,17 +65,17 @@ impl Launched {
     }
 
     /// Waits for the nth report of a process id, counted from 0.
-    async fn pid(&self, word: &str, nth: usize) -> Pid {
+    pub(crate) async fn pid(&self, word: &str, nth: usize) -> Pid {
         let pids = || self.reported(word).into_iter().filter_map(|pid| pid.parse().ok());
         until(word, async || pids().count() > nth).await;
         pids().nth(nth).and_then(Pid::from_raw).expect("a process id")
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).expect("it runs");
     }
 
-    async fn status(&mut self) -> Option<i32> {
+    pub(crate) async fn status(&mut self) -> Option<i32> {
         has_ended(Pid::from_child(&self.process)).await;
         self.process.wait().expect("it is a child").code()
     }
@@ -91,14 +91,14 @@ impl Drop for Launched {
     }
 }
 
-async fn has_ended(pid: Pid) {
+pub(crate) async fn has_ended(pid: Pid) {
     let status = || fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid()));
     until("the process ends", async || !status().is_ok_and(|status| !status.contains("State:\tZ")))
         .await;
 }
 
 /// The path of the bot, if its library is installed.
-fn bot() -> Option<String> {
+pub(crate) fn bot() -> Option<String> {
     let script = crate::libraries::bot::Script("launched.mjs");
     script.can_run().then(|| crate::libraries::bot::place(script.0).display().to_string())
 }
@@ -361,21 +361,6 @@ async fn a_deploy_in_dev_shows_the_owners_edit_of_a_file_that_the_bot_has_change
 
     assert_eq!(dev.reported("found"), ["first", "edited"]);
     assert_eq!(fs::read_to_string(settings).unwrap(), "edited");
-}
-
-#[tokio::test]
-async fn commands_find_a_cluster_of_dev_and_say_where_its_bot_is() {
-    let folder = TempDir::new().unwrap();
-    let gateway = format!("--gateway-addr={}", free_address());
-    let dev = Launched::start(
-        folder.path(),
-        &["dev", "--nodes=2", "--shards=1", "--guilds=1", &gateway],
-        &[],
-    );
-
-    until("the status", async || dev.beside(folder.path(), &["status"]).status.success()).await;
-
-    assert!(said(&dev.beside(folder.path(), &["deploy"])).contains("a button in the chat"));
 }
 
 #[tokio::test]

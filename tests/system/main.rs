@@ -8,6 +8,7 @@ mod copies;
 mod dashboard;
 mod data;
 mod dev;
+mod dev_bot;
 mod dev_sandbox;
 mod docs;
 mod examples;

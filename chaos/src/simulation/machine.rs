@@ -350,7 +350,7 @@ async fn run_node(
     if world.plan.faults.is_empty() {
         tokio::spawn(watch_status(world, machine));
     }
-    let supervisor = Supervisor::new(MachineLauncher(world, machine)).at(&node, rules);
+    let supervisor = Supervisor::new(MachineLauncher(world, machine), &node, rules);
     let stop = stop.child_token();
     let end = Box::pin(CopyRunner::run(supervisor, node, placement, pending(), &stop)).await;
     end.map_err(|error| match error {

@@ -83,7 +83,7 @@ enum DeployProgress {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let client = arguments.flags.client_for_bot()?;
+    let client = arguments.flags.client()?;
     let show = async |update| match update {
         DeployUpdate::Line(line) => say(line),
         DeployUpdate::Warning(warning) | DeployUpdate::OtherCode(warning) => {

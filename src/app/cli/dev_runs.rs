@@ -28,33 +28,17 @@ pub(super) struct FlagsOrDev {
 pub(super) struct RunningDev {
     /// That of a node that runs.
     pub(super) data_dir: PathBuf,
-    nodes: usize,
 }
 
 impl FlagsOrDev {
     pub(super) fn client(self) -> Result<ApiClient, CommandFailure> {
-        ApiClient::new(&self.choose()?.0)
-    }
-
-    /// For commands that control the bot's process, or read its output.
-    pub(super) fn client_for_bot(self) -> Result<ApiClient, CommandFailure> {
-        let (config, dev) = self.choose()?;
-        if dev.is_some_and(|running| running.nodes > 1) {
-            return Err(CommandFailure::failed("with --nodes, `apolo dev` runs the bot outside its nodes")
-                .help("The bot's output is in that terminal, and a button in the chat deploys it. Without --nodes, this command works."));
-        }
-        ApiClient::new(&config)
-    }
-
-    fn choose(self) -> Result<(Config, Option<RunningDev>), CommandFailure> {
         let mut config = configure(self.named)?;
-        let dev = RunningDev::instead_of(&config);
-        if let Some(dev) = &dev {
+        if let Some(dev) = RunningDev::instead_of(&config) {
             let note = "note: asking the `apolo dev` that runs in this folder";
             let _ = writeln!(io::stderr().lock(), "{note}");
-            config.data_dir.clone_from(&dev.data_dir);
+            config.data_dir = dev.data_dir;
         }
-        Ok((config, dev))
+        ApiClient::new(&config)
     }
 }
 
@@ -104,8 +88,8 @@ fn find() -> Option<RunningDev> {
         files.filter(|file| file.file_name().to_string_lossy().starts_with(name) && is_own(file));
     runs.find_map(|run| {
         let dirs: Vec<PathBuf> = serde_json::from_slice(&fs::read(run.path()).ok()?).ok()?;
-        let data_dir = dirs.iter().find(|directory| listens(directory))?.clone();
-        Some(RunningDev { data_dir, nodes: dirs.len() })
+        let data_dir = dirs.into_iter().find(|directory| listens(directory))?;
+        Some(RunningDev { data_dir })
     })
 }
 

@@ -6,7 +6,6 @@ use super::{
     CommandFailure,
     configure::{configure, warn_in_log, warn_of_misplaced_settings},
     run::{BotArguments, node},
-    tether,
 };
 use crate::app::node::has_proof;
 use apolo_base::config::{Config, Environment, NodeFlags, load};
@@ -20,9 +19,6 @@ pub(super) struct Arguments {
     /// Apply a changed --total-shards or --intents to the whole cluster; each shard identifies once
     #[arg(long)]
     new_sessions: bool,
-    /// End as soon as this process does, which must be the parent: for `apolo dev`
-    #[arg(long, hide = true, value_name = "PID")]
-    end_with: Option<i32>,
     #[command(flatten)]
     flags: NodeFlags,
     #[command(flatten)]
@@ -47,24 +43,24 @@ If no peer is named anywhere else, the words after -- are peers.";
 const CA_DIR: &str = "/etc/apolo/ca";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { peer, new_sessions, end_with, mut flags, bot } =
+    let Arguments { peer, new_sessions, mut flags, bot } =
         arguments.with_peers(Environment::of_process())?;
-    if let Some(parent) = end_with {
-        tether::end_with(parent)?;
-    }
     if !peer.is_empty() {
         flags = flags.or("peers", peer.join(","));
     }
     let mut config = configure(flags)?;
-    warn_of_misplaced_settings(&config);
-    // `apolo dev` starts the bot beside the nodes that end with it.
-    config.check_holding(bot.is_placed || end_with.is_some())?;
+    // `apolo dev` has warned already, and shows its nodes' output.
+    let warns = !bot.dev.dev;
+    if warns {
+        warn_of_misplaced_settings(&config);
+    }
+    config.check_holding(bot.is_placed)?;
     if config.peers.is_empty() && config.discover.is_none() && config.expect > 1 {
         return Err(CommandFailure::usage("no other nodes are named: neither PEER nor --discover was given")
             .help("Name the nodes (`apolo join node-1 node-2 node-3 --expect 3`), or a DNS name that lists them (`--discover dns:apolo`)."));
     }
     prove(&mut config)?;
-    if config.expect > 1 && config.expect.is_multiple_of(2) {
+    if warns && config.expect > 1 && config.expect.is_multiple_of(2) {
         let expect = config.expect;
         let warning = format!(
             "--expect {expect} is even: {expect} nodes survive no more losses than {}",

@@ -61,7 +61,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let Arguments { follow, tail, since, timestamps, bot_shard, pid, json, flags } = arguments;
-    let client = flags.client_for_bot()?;
+    let client = flags.client()?;
     let from = since.map_or(0, |since| UnixMillis::now().0.saturating_sub(whole_millis(since)));
     let mut logs = client.logs("", bot_shard).await?;
     let is_wanted = |line: &LogLine| pid.is_none_or(|pid| line.pid == pid);

@@ -8,7 +8,7 @@ use super::{
     CommandFailure,
     configure::{configure, warn_in_log, warn_of_misplaced_settings},
     greeting,
-    launch::{BotCommand, Inspector, catch_bot_signals, settle_folders},
+    launch::{BotCommand, DevFlags, Inspector, bypass::guarded, catch_bot_signals, settle_folders},
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
 use crate::app::supervisor::{
@@ -16,7 +16,7 @@ use crate::app::supervisor::{
 };
 use apolo_base::config::{Config, NodeFlags, SettingKey, WrongMention};
 use apolo_base::log::info;
-use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal};
+use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal, Token};
 use apolo_base::telemetry;
 use apolo_discord::gateway::RestError;
 use apolo_ports::consumer::{Consumers, Group};
@@ -38,12 +38,21 @@ pub(super) struct BotArguments {
     /// Run this many copies of COMMAND in the cluster, each as one shard of the bot
     #[arg(long, value_name = "COUNT", requires = "command", value_parser = clap::value_parser!(u32).range(1..=i64::from(BOT_SHARDS_MAX)))]
     pub(super) bot_shards: Option<u32>,
+    #[command(flatten)]
+    pub(super) dev: DevFlags,
     /// A Node.js or Python bot to run unchanged, after --
     #[arg(value_name = "COMMAND", last = true)]
     pub(super) command: Vec<OsString>,
     /// Whether the cluster decides where the bot runs.
     #[arg(skip)]
     pub(super) is_placed: bool,
+}
+
+/// What the bot needs of the configuration, which the node takes.
+struct BotSettings {
+    rules: BotRules,
+    inspector: Inspector,
+    token: Token,
 }
 
 const FIRST_EXAMPLES: &str = "\
@@ -87,7 +96,8 @@ pub(super) async fn node(
     bot: BotArguments,
 ) -> Result<(), CommandFailure> {
     // The nodes of `apolo dev` send no notifications.
-    if !config.require_token()?.is_simulated() {
+    let token = config.require_token()?.clone();
+    if !token.is_simulated() {
         config.find_webhook(Path::new(".env"))?;
     }
     warn_of_settings(&mut config, &bot);
@@ -96,8 +106,8 @@ pub(super) async fn node(
         settle_folders(&mut config.data_dir);
     }
     let greets = greeting::shorten_log(&mut config);
-    let rules = BotRules::of(&config);
-    let inspector = Inspector::new(&config);
+    let settings =
+        BotSettings { rules: BotRules::of(&config), inspector: Inspector::new(&config), token };
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
     let metrics =
@@ -131,9 +141,7 @@ pub(super) async fn node(
         info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
     }
     let ended = match signals {
-        Some(signals) => {
-            Box::pin(with_bot(node, bot, rules, inspector, web, signals, &stop)).await?
-        }
+        Some(signals) => Box::pin(with_bot(node, bot, settings, web, signals, &stop)).await?,
         None => Box::pin(node.run(stop)).await,
     };
     ended.map_err(explain)?;
@@ -183,22 +191,22 @@ async fn open_web_port(
 /// Runs a node, and the bot's command beside it. The inner error is the node's.
 async fn with_bot(
     node: Node,
-    BotArguments { bot_shards, command, is_placed, .. }: BotArguments,
-    rules: BotRules,
-    inspector: Inspector,
+    BotArguments { bot_shards, dev, command, is_placed }: BotArguments,
+    BotSettings { rules, inspector, token }: BotSettings,
     web: Option<WebForward>,
     signals: Arc<ReceivedSignals>,
     stop: &CancellationToken,
 ) -> Result<Result<(), NodeError>, CommandFailure> {
-    let command = match BotCommand::local(command, node.gateway_addr()) {
-        Ok(command) => command,
+    let command = BotCommand::local(command, node.gateway_addr());
+    let (command, guard) = match command.and_then(|command| dev.apply(command, &token)) {
+        Ok(prepared) => prepared,
         Err(failure) => {
             Box::pin(node.shutdown()).await;
             return Err(failure);
         }
     };
     let reports = command.processes.clone();
-    let supervisor = Supervisor::new(command).at(&node, rules).with_signals(signals);
+    let supervisor = Supervisor::new(command, &node, rules).with_signals(signals);
     let inspect = inspector.run(CopyHost::of(&node), supervisor.clone(), reports);
     let forward = WebForward::serve(web, &node);
     let inspect = async {
@@ -209,11 +217,14 @@ async fn with_bot(
     };
     let total = bot_shards.and_then(|count| ShardTotal::new(count).ok());
     let placement = if is_placed { CopyPlacement::Cluster(total) } else { CopyPlacement::Here };
-    match Box::pin(CopyRunner::run(supervisor, node, placement, inspect, stop)).await {
-        Err(SupervisorError::Node(error)) => Ok(Err(*error)),
-        Err(error) => Err(error.into()),
-        Ok(()) => Ok(Ok(())),
-    }
+    let running = async {
+        match Box::pin(CopyRunner::run(supervisor, node, placement, inspect, stop)).await {
+            Err(SupervisorError::Node(error)) => Ok(Err(*error)),
+            Err(error) => Err(error.into()),
+            Ok(()) => Ok(Ok(())),
+        }
+    };
+    guarded(guard, stop, Box::pin(running)).await
 }
 
 /// A node's error, with this advice if Discord has refused the token.

@@ -23,8 +23,7 @@ const LOOKS_MAX: usize = 180;
 #[derive(Clone, Debug)]
 pub(super) struct BypassWatch {
     pub(super) launcher: Arc<dyn Launcher>,
-    /// `None` without a node.
-    pub(super) logins: Option<DiscordLogins>,
+    pub(super) logins: DiscordLogins,
     pub(super) process: u32,
 }
 
@@ -47,15 +46,14 @@ enum ForeignLogin {
 impl BypassWatch {
     /// Waits until the process is found. One that has logged in at the node never is.
     pub(super) async fn until_found(self, has_logged_in: impl Fn() -> bool) {
-        let Some(logins) = &self.logins else { return pending().await };
-        let mut observation = BypassObservations::new(logins.known());
+        let mut observation = BypassObservations::new(self.logins.known());
         let mut has_warned = false;
         for _ in 0..LOOKS_MAX {
             if has_logged_in() {
                 break;
             }
-            if let Some(count) = logins.ask().await {
-                match observation.observe(count, self.is_connected(logins).await) {
+            if let Some(count) = self.logins.ask().await {
+                match observation.observe(count, self.is_connected().await) {
                     Some(ForeignLogin::ThisProcess) if !has_logged_in() => return,
                     Some(ForeignLogin::Unknown) if !mem::replace(&mut has_warned, true) => warn!(
                         "another program has logged in at Discord with the bot's token; if that is the new process, as under sudo or docker, events are handled twice"
@@ -68,12 +66,12 @@ impl BypassWatch {
         pending().await
     }
 
-    async fn is_connected(&self, logins: &DiscordLogins) -> bool {
+    async fn is_connected(&self) -> bool {
         let launcher = Arc::clone(&self.launcher);
         let process = self.process;
         let peers = spawn_blocking(move || launcher.peers(process)).await.unwrap_or_default();
         !peers.is_empty()
-            && logins.gateway_addresses().await.iter().any(|address| peers.contains(address))
+            && self.logins.gateway_addresses().await.iter().any(|address| peers.contains(address))
     }
 }
 

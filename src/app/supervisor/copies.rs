@@ -69,7 +69,7 @@ impl CopyRunner {
         inspect: impl Future<Output = !>,
         stop: &CancellationToken,
     ) -> Result<(), SupervisorError> {
-        let last_call = &supervisor.last_call.clone();
+        let last_call = &supervisor.node.last_call.clone();
         let runner = Self::new(supervisor, &node);
         let open_ports = last_call.keep_ports_open();
         // The runner holds the store open, so it must be dropped before the node ends.
@@ -77,6 +77,7 @@ impl CopyRunner {
             let _ended = (last_call.wanted.drop_guard_ref(), open_ports);
             let describe = runner.host.describe(runner.supervisor.findings.subscribe());
             let is_host = matches!(placement, CopyPlacement::Cluster(_)) || runner.host.is_alone();
+            let data_dir = &runner.supervisor.node.data_dir;
             let running = async {
                 match placement {
                     CopyPlacement::Here => return Box::pin(runner.run_here(stop)).await,
@@ -89,7 +90,7 @@ impl CopyRunner {
                 never = describe, if is_host => never,
                 never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => never,
                 never = inspect, if is_host => never,
-                never = Box::pin(runner.end_abandoned_stops()) => never,
+                never = Box::pin(runner.host.end_abandoned_stops(data_dir)) => never,
             }
         };
         let node = async {
@@ -135,14 +136,27 @@ impl CopyRunner {
     async fn run_here(&self, stop: &CancellationToken) -> Result<(), SupervisorError> {
         let bot = self.supervisor.start(CopyOptions::default());
         tokio::select! {
-            end = bot.follow_signals(&self.supervisor.signals, stop) => end,
+            end = bot.follow_signals(&self.supervisor.signals, stop) => end.map(drop),
             never = self.adopt(&bot) => never,
+        }
+    }
+
+    /// Runs the bot of a single node of `apolo dev` until that node's last call, or until it ends for good. The runner holds
+    /// the node's store open, so it ends with the bot.
+    #[cfg(feature = "simulator")]
+    pub(crate) fn run_for_dev(self) -> impl Future<Output = Result<BotEnd, SupervisorError>> {
+        let open_ports = self.supervisor.node.last_call.keep_ports_open();
+        async move {
+            let _open_ports = open_ports;
+            let bot = self.supervisor.start(CopyOptions::default());
+            let adopt = async { Box::pin(self.adopt(&bot)).await };
+            bot.run_until(&self.supervisor.node.last_call.begun, adopt).await
         }
     }
 
     /// Shows the bot of `apolo run` or `apolo dev` in the status, and lets `apolo deploy` reach it. That bot ignores the
     /// leader's plan, so only a single node does this.
-    pub(crate) async fn adopt(&self, bot: &SupervisedBot) -> ! {
+    async fn adopt(&self, bot: &SupervisedBot) -> ! {
         if !self.host.is_alone() {
             pending::<!>().await;
         }
@@ -160,11 +174,6 @@ impl CopyRunner {
                 never = self.supervisor.replace_on_request(&self.host, id, bot) => never,
             }
         }
-    }
-
-    async fn end_abandoned_stops(&self) -> ! {
-        let Some(node) = &self.supervisor.node else { pending::<!>().await };
-        self.host.end_abandoned_stops(&node.data_dir).await
     }
 
     async fn deploy_on_request(&self) -> ! {
@@ -232,7 +241,7 @@ impl CopyRunner {
                     if has_delay {
                         ending.run_until_cancelled(self.await_commands(id, &bot)).await;
                     }
-                    _bar = self.supervisor.node.as_ref().map(|node| node.connections.bar(bot_shard, None));
+                    _bar = self.supervisor.node.connections.bar(bot_shard, None);
                     if has_moved && !has_delay {
                         sleep(FINISHES_FOR).await;
                     }
@@ -258,9 +267,10 @@ impl CopyRunner {
             copies.deploy != deploy
                 || copies.rivals(id).any(|(successor, _)| copies.deploying() == Some(successor))
         };
+        let deploys = self.supervisor.node.signs.deploys();
         tokio::select! {
             () = bot.stop_after_delay() => {}
-            () = self.supervisor.until_in_the_way(id) => {}
+            () = deploys.until_in_the_way(id) => {}
             () = self.host.until(|state| is_deploy_due(state.copies())) => {}
             () = self.host.cut_off() => {}
         }
@@ -367,7 +377,7 @@ impl CopyRunner {
             };
             let deploy = async {
                 self.supervisor.check_crashes(number)?;
-                let options = self.supervisor.options_of_deploy(number);
+                let options = self.supervisor.node.signs.deploys().options_of(number);
                 tokio::join!(bot.deploy_with_notes(sender, options), pass_notes).0
             };
             let failure = tokio::select! {

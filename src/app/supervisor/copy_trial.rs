@@ -39,7 +39,7 @@ impl Supervision {
             return Some(Outcome::Failed(DeployError::Bypasses));
         }
         // The old copy may have just taken its claims back from an earlier successor.
-        self.allow_takeovers().await;
+        self.supervisor.node.allow_takeovers().await;
         Some(Outcome::Needs(Trial::Copy(trial)))
     }
 

@@ -23,7 +23,7 @@ pub(super) struct DeployRequest {
 
 /// A copy of the bot that is kept running. Dropping the last clone kills it.
 #[derive(Clone, Debug)]
-pub(crate) struct SupervisedBot {
+pub(super) struct SupervisedBot {
     states: watch::Receiver<BotState>,
     deploys: mpsc::Sender<DeployRequest>,
     stop: CancellationToken,
@@ -35,7 +35,7 @@ pub(crate) struct SupervisedBot {
 
 /// What a copy of the bot is doing.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum BotState {
+pub(super) enum BotState {
     Starting {
         pid: u32,
     },
@@ -48,8 +48,6 @@ pub(crate) enum BotState {
     /// It is started again after a pause.
     Crashed {
         status: String,
-        /// Whether the process has exited with status 0 after its login, which is no crash.
-        is_success: bool,
         /// The ends since a process has proved itself, without those that apolo has caused.
         in_a_row: u32,
     },
@@ -107,7 +105,7 @@ impl SupervisedBot {
 
     /// Replaces the process with a new one. The error says why that has failed. A later call ends this one's
     /// process, unless it is ready by then.
-    pub(crate) async fn deploy(&self) -> Result<(), DeployError> {
+    pub(super) async fn deploy(&self) -> Result<(), DeployError> {
         request_deploy(&self.deploys, None, DeployOptions::default()).await
     }
 
@@ -121,7 +119,7 @@ impl SupervisedBot {
     }
 
     /// Asks all processes to end, and waits for that. Those that take too long are killed.
-    pub(crate) async fn stop(&self) {
+    pub(super) async fn stop(&self) {
         self.stop.cancel();
         self.ended().await;
     }
@@ -148,12 +146,12 @@ impl SupervisedBot {
         self.is_cut_off.send_replace(false);
     }
 
-    pub(crate) fn states(&self) -> watch::Receiver<BotState> {
+    pub(super) fn states(&self) -> watch::Receiver<BotState> {
         self.states.clone()
     }
 
     /// Waits until the copy has ended for good.
-    pub(crate) async fn ended(&self) -> BotEnd {
+    pub(super) async fn ended(&self) -> BotEnd {
         let mut states = self.states();
         match states.wait_for(|state| matches!(state, BotState::Ended(_))).await.as_deref() {
             Ok(BotState::Ended(end)) => end.clone(),

@@ -68,7 +68,7 @@ pub struct ProcessStart<'a> {
     pub id: StartId,
     /// Set under `--bot-shards`.
     pub shard: Option<BotShard>,
-    pub(crate) node: Option<&'a OwnBotLink>,
+    pub(crate) node: &'a OwnBotLink,
 }
 
 /// A process of the bot, with the processes that it starts.

@@ -82,9 +82,7 @@ impl ProcessMeter {
 impl Supervisor {
     /// Passes on to the status what was found in the bot's folder.
     pub(crate) fn show_folder(&self, observation: FolderSigns) {
-        if let Some(node) = &self.node {
-            node.signs.show_folder(observation);
-        }
+        self.node.signs.show_folder(observation);
     }
 }
 
@@ -96,7 +94,7 @@ pub(super) async fn measure(
     verdict: watch::Receiver<StartVerdict>,
     deploys: mpsc::Sender<DeployRequest>,
 ) {
-    let Some(node) = &supervisor.node else { return };
+    let node = &supervisor.node;
     let shown = node.signs.show_usage(shard);
     let memory_limit_bytes = supervisor.rules.memory;
     let mut meter = ProcessMeter::default();

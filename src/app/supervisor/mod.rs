@@ -39,7 +39,7 @@ mod task;
 mod tree;
 
 pub use copies::{CopyPlacement, CopyRunner};
-pub(crate) use handle::{BotEnd, BotState, SupervisedBot};
+pub(crate) use handle::BotEnd;
 pub use launcher::{
     LaunchedProcess, Launcher, ProcessReport, ProcessStart, ProcessUsage, ReportReader, StopSignal,
 };
@@ -55,13 +55,14 @@ use std::{
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
+use crate::app::node::{Node, NodeError, OwnBotLink};
 use apolo_base::config::{Config, DeployOrder};
 use apolo_base::hooks::{PlantedFault, is_planted};
 use apolo_base::log::info;
 use apolo_base::model::BotShard;
 use apolo_consensus::state::copies::{HostCode, HostFindings};
 use good_starts::GoodStarts;
+use handle::{BotState, SupervisedBot};
 use life::HangRule;
 use phase::CopyTrial;
 use precedent::Precedents;
@@ -70,12 +71,9 @@ use precedent::Precedents;
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     launcher: Arc<dyn Launcher>,
-    /// Without its node, a bot never counts as ready.
-    node: Option<OwnBotLink>,
+    node: OwnBotLink,
     rules: BotRules,
     signals: Arc<ReceivedSignals>,
-    /// Stops the bot while its nodes still run.
-    pub(crate) last_call: LastCall,
     /// What this machine has to tell the cluster about the bot.
     pub(crate) findings: watch::Sender<HostFindings>,
     code: watch::Sender<HostCode>,
@@ -86,7 +84,7 @@ pub struct Supervisor {
 }
 
 /// The settings that a supervisor follows.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct BotRules {
     order: DeployOrder,
     hangs: HangRule,
@@ -117,7 +115,7 @@ pub(crate) struct ReceivedSignals {
 
 /// What sets one copy of the bot apart.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CopyOptions {
+struct CopyOptions {
     /// The bot shard that the copy has when it is ready. By default, it has all.
     shard: Option<BotShard>,
     /// Whether status 0 and a command that can't be run count as crashes.
@@ -156,55 +154,29 @@ impl BotRules {
 }
 
 impl Supervisor {
-    pub fn new(launcher: impl Launcher + 'static) -> Self {
-        // Only a node can tell when a new process has taken over.
-        let rules = BotRules { order: DeployOrder::StopFirst, ..BotRules::default() };
-        let launcher: Arc<dyn Launcher> = Arc::new(launcher);
-        Self {
-            precedents: Precedents::default(),
-            good_starts: GoodStarts::default(),
-            launcher,
-            node: None,
-            rules,
-            signals: Arc::default(),
-            last_call: LastCall::default(),
-            findings: watch::Sender::default(),
-            code: watch::Sender::default(),
-            replacements: watch::Sender::default(),
-        }
-    }
-
-    /// Names the bot's node, which deploys need, and which sees the bot hang.
-    #[must_use]
-    pub fn at(self, node: &Node, rules: BotRules) -> Self {
+    pub fn new(launcher: impl Launcher + 'static, node: &Node, rules: BotRules) -> Self {
         let node = node.own_bot_link();
         let keeps_copies = !rules.moves && !is_planted(PlantedFault::ForgottenHome);
-        self.findings.send_modify(|findings| findings.keeps_copies = keeps_copies);
-        self.code.send_modify(|code| code.release.clone_from(&rules.release));
+        let findings = HostFindings { keeps_copies, ..HostFindings::default() };
+        let code = HostCode { release: rules.release.clone(), ..HostCode::default() };
         // A simulated bot has no command, and leaves no notes on the disk.
-        let (precedents, good_starts) = match self.launcher.command() {
+        let (precedents, good_starts) = match launcher.command() {
             Some(command) => {
                 (Precedents::load(&node.data_dir), GoodStarts::load(&node.data_dir, &command))
             }
             None => Default::default(),
         };
         Self {
-            last_call: node.last_call.clone(),
-            node: Some(node),
+            launcher: Arc::new(launcher),
+            node,
             rules,
+            signals: Arc::default(),
+            findings: watch::Sender::new(findings),
+            code: watch::Sender::new(code),
+            replacements: watch::Sender::default(),
             precedents,
             good_starts,
-            ..self
         }
-    }
-
-    /// Follows `--stop-signal` and `--stop-timeout` without a node.
-    #[cfg(feature = "simulator")]
-    pub(crate) fn with_stop_signal(mut self, config: &Config) -> Self {
-        self.rules.stop_signal = config.stop_signal;
-        self.rules.stop_timeout = config.stop_timeout;
-        self.last_call = LastCall::new(config.stop_timeout);
-        self
     }
 
     /// Gives the bot the signals of this program.
@@ -213,7 +185,7 @@ impl Supervisor {
     }
 
     /// Starts a copy of the bot.
-    pub(crate) fn start(&self, options: CopyOptions) -> SupervisedBot {
+    fn start(&self, options: CopyOptions) -> SupervisedBot {
         SupervisedBot::start(self.clone(), options)
     }
 }
@@ -224,7 +196,7 @@ impl SupervisedBot {
         &self,
         signals: &ReceivedSignals,
         stop: &CancellationToken,
-    ) -> Result<(), SupervisorError> {
+    ) -> Result<BotEnd, SupervisorError> {
         let deploys = async {
             signals.deploy.notified().await;
             loop {
@@ -238,17 +210,18 @@ impl SupervisedBot {
         self.run_until(stop, deploys).await
     }
 
-    pub(crate) async fn run_until(
+    async fn run_until(
         &self,
         stop: &CancellationToken,
         meanwhile: impl Future<Output = ()>,
-    ) -> Result<(), SupervisorError> {
+    ) -> Result<BotEnd, SupervisorError> {
         tokio::select! {
             () = stop.cancelled() => self.stop().await,
             _ = self.ended() => {}
             () = async { meanwhile.await; pending().await } => {}
         }
-        match self.ended().await {
+        let end = self.ended().await;
+        match end {
             BotEnd::Stopped | BotEnd::FailedTrial(_) => {}
             BotEnd::Exited => info!(
                 "the bot has exited with status 0, so the node stops too; `--restart always` would start the bot again"
@@ -257,6 +230,6 @@ impl SupervisedBot {
                 return Err(SupervisorError::NotRunnable { reason, status });
             }
         }
-        Ok(())
+        Ok(end)
     }
 }

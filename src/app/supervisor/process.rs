@@ -105,11 +105,16 @@ impl StartedProcess {
         Box::pin(self.bypass.clone().until_found(self.claims.watch_login()))
     }
 
+    /// Gives it no further claim.
+    pub(super) fn bar_claims(&mut self) {
+        self.bar = Some(self.claims.bar());
+    }
+
     /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as
     /// handled already. It gets no more.
     pub(super) async fn finish_lent_events(&mut self) -> Option<StoppedEvents> {
         let stopped = self.claims.stop_lent_events();
-        self.bar = self.claims.bar();
+        self.bar_claims();
         if stopped.is_some() {
             sleep(FINISHES_FOR).await;
         }
@@ -118,7 +123,7 @@ impl StartedProcess {
 
     /// Ends a process that has no events to finish, or can't finish them.
     pub(super) async fn end(&mut self, signal: Signal) {
-        self.bar = self.claims.bar();
+        self.bar_claims();
         // One of its jobs may be the cause of a crash or a hang.
         if !self.has_exited && !self.life.is_hung() {
             self.claims.expect_end(self.started_at, self.tree.stop_timeout);

@@ -14,20 +14,20 @@ pub(super) type ShardSession = (BotShard, SessionId);
 /// The claims of a process: those at its node that count for its start.
 #[derive(Debug)]
 pub(super) struct ProcessClaims {
-    node: Option<OwnBotLink>,
+    node: OwnBotLink,
     pub(super) start: Arc<BotStart>,
 }
 
 impl ProcessClaims {
     /// For a process that is about to start.
-    pub(super) fn from_now(node: Option<OwnBotLink>, shard: Option<BotShard>) -> Self {
+    pub(super) fn from_now(node: OwnBotLink, shard: Option<BotShard>) -> Self {
         let start = BotStart::new(shard);
-        node.iter().for_each(|node| node.connections.add_start(&start, &node.claims()));
+        node.connections.add_start(&start, &node.claims());
         Self { node, start }
     }
 
     pub(super) fn observation(&self) -> ProcessObservation {
-        let node = self.node.as_ref();
+        let node = &self.node;
         let claims = self.all();
         let waiting = claims
             .waiting()
@@ -39,18 +39,16 @@ impl ProcessClaims {
             lacks_connection: self.needed(&claims).is_none_or(|needed| connections < needed)
                 && !self.start.has_successor(),
             lacks_all_connections: connections == 0,
-            is_alone: node.is_some_and(OwnBotLink::is_alone),
+            is_alone: node.is_alone(),
             has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
             has_repeated_event: self.start.has_repeated_event(Instant::now()),
-            has_waiting_command: node.is_some_and(|node| {
-                node.connections.has_waiting_command(&self.start, Instant::now())
-            }),
-            has_lease: node.is_none_or(|node| node.lease.holds()),
+            has_waiting_command: node.connections.has_waiting_command(&self.start, Instant::now()),
+            has_lease: node.lease.holds(),
             has_guilds: self.is_ready() || !self.uses_gateway(),
             is_kept_waiting: self.is_spare()
                 || self.waits_for(ClaimRequest::Guilds)
                 || self.lacks_discord(),
-            unanswered_since: node.and_then(|node| node.connections.unanswered_since(&self.start)),
+            unanswered_since: node.connections.unanswered_since(&self.start),
         }
     }
 
@@ -109,16 +107,14 @@ impl ProcessClaims {
 
     /// Lets its next client take over, although the old process has returned meanwhile.
     pub(super) async fn allow_takeovers(&self) {
-        if let Some(node) = &self.node {
-            node.allow_takeovers().await;
-        }
+        self.node.allow_takeovers().await;
     }
 
     /// Says whether the process has identified, even if it is barred.
     pub(super) fn watch_login(&self) -> impl Fn() -> bool + use<> {
         let node = self.node.clone();
         let start = Arc::clone(&self.start);
-        move || node.as_ref().is_some_and(|node| node.connections.has_identified(&start))
+        move || node.connections.has_identified(&start)
     }
 
     /// Whether another process is connected for one of its bot shards, or waits to get that back.
@@ -162,7 +158,7 @@ impl ProcessClaims {
 
     /// Whether it may get no READY, because no node reaches Discord.
     pub(super) fn lacks_discord(&self) -> bool {
-        !self.is_ready() && withholds_ready(self.node.as_ref())
+        !self.is_ready() && self.node.connections.withholds_ready(Instant::now())
     }
 
     /// Completes after this much time in which the node withholds no READY.
@@ -173,7 +169,7 @@ impl ProcessClaims {
             while Instant::now() < late {
                 let looked_at = Instant::now();
                 sleep_until(late.min(looked_at + LOOK_EVERY)).await;
-                if withholds_ready(node.as_ref()) {
+                if node.connections.withholds_ready(Instant::now()) {
                     late += looked_at.elapsed();
                 }
             }
@@ -198,8 +194,7 @@ impl ProcessClaims {
 
     /// Has the process pinged. The result says whether it has answered on all its connections.
     pub(super) fn ask_for_pongs(&self) -> impl Fn() -> bool + use<> {
-        let asked = self.node.as_ref().map(|node| node.connections.ask_for_pongs(&self.sessions()));
-        move || asked.as_ref().is_none_or(|has_answered| has_answered())
+        self.node.connections.ask_for_pongs(&self.sessions())
     }
 
     /// Waits until the condition holds.
@@ -207,8 +202,7 @@ impl ProcessClaims {
         if holds(self) {
             return;
         }
-        let Some(node) = &self.node else { return pending().await };
-        let mut states = node.states();
+        let mut states = self.node.states();
         while !holds(self) {
             if states.changed().await.is_err() {
                 return pending().await;
@@ -218,38 +212,32 @@ impl ProcessClaims {
 
     /// The process was killed from outside, so no command has crashed it.
     pub(super) fn note_kill(&self) {
-        self.node
-            .iter()
-            .for_each(|node| node.connections.note_signal(self.start.shard, Instant::now()));
+        self.node.connections.note_signal(self.start.shard, Instant::now());
     }
 
     /// The process is about to get its signal, so no job has crashed it.
     pub(super) fn expect_end(&self, started_at: Instant, stop_timeout: Duration) {
-        if let Some(node) = &self.node {
-            node.expect_end(self.start.id, started_at, stop_timeout);
-        }
+        self.node.expect_end(self.start.id, started_at, stop_timeout);
     }
 
     /// Tells the status whether the process has outlasted `--stop-timeout`.
     pub(super) fn show_late_end(&self, is_late: bool) {
-        if let Some(node) = &self.node {
-            node.signs.show_late_end(is_late);
-        }
+        self.node.signs.show_late_end(is_late);
     }
 
     /// Gives the process no further claim.
-    pub(super) fn bar(&self) -> Option<Arc<ClaimBar>> {
-        Some(self.node.as_ref()?.connections.bar(self.start.shard, Some(self.start.id)))
+    pub(super) fn bar(&self) -> Arc<ClaimBar> {
+        self.node.connections.bar(self.start.shard, Some(self.start.id))
     }
 
     /// Gives the process no more events, and waits until it has handled those that it has.
-    pub(super) async fn stop_events(&self) -> Option<StoppedEvents> {
+    pub(super) async fn stop_events(&self) -> StoppedEvents {
         let claims = self.all();
         // A lost claim is connected again as soon as this node counts as back.
         let may_get_events = |status| matches!(status, ClaimStatus::Connected | ClaimStatus::Lost);
         let served = self.own_granted(&claims).filter(|claim| may_get_events(claim.status));
         let sessions = served.map(|claim| claim.process.session.clone()).collect();
-        Some(self.node.as_ref()?.ending.stop_events(sessions).await)
+        self.node.ending.stop_events(sessions).await
     }
 
     /// Lends the process no more events. `None` if no other process has displaced it.
@@ -262,12 +250,11 @@ impl ProcessClaims {
         if sessions.is_empty() {
             return None;
         }
-        let node = self.node.as_ref()?;
-        Some(node.ending.stop_events_at_once(sessions))
+        Some(self.node.ending.stop_events_at_once(sessions))
     }
 
     fn all(&self) -> Arc<Claims> {
-        self.node.as_ref().map(OwnBotLink::claims).unwrap_or_default()
+        self.node.claims()
     }
 
     fn own_granted<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
@@ -275,12 +262,8 @@ impl ProcessClaims {
     }
 
     fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {
-        self.node.as_ref().is_some_and(|own| own.id == node) && self.start.has(process)
+        self.node.id == node && self.start.has(process)
     }
-}
-
-fn withholds_ready(node: Option<&OwnBotLink>) -> bool {
-    node.is_some_and(|node| node.connections.withholds_ready(Instant::now()))
 }
 
 fn are_replaced(earlier: &[ShardSession], present: &[ShardSession]) -> bool {

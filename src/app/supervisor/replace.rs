@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{SupervisedBot, Supervisor, copies::NOTES_MAX, deploy};
-use crate::app::node::{CopyHost, DeployOptions, Replacement};
+use crate::app::node::{CopyHost, Replacement};
 use apolo_consensus::state::{State, copies::CopyId};
 
 impl Supervisor {
@@ -21,9 +21,8 @@ impl Supervisor {
         id: CopyId,
         bot: &SupervisedBot,
     ) -> ! {
-        let Some(node) = &self.node else { pending::<!>().await };
         let bot_shard = host.copies().placed.get(&id).and_then(|copy| copy.bot_shard);
-        let (shown, mut requests) = node.signs.deploys().listen(id, bot_shard);
+        let (shown, mut requests) = self.node.signs.deploys().listen(id, bot_shard);
         let mut number = 0;
         loop {
             let work = async {
@@ -42,23 +41,9 @@ impl Supervisor {
         }
     }
 
-    /// Waits until this copy, which has moved, holds up the replacement of its successor.
-    pub(super) async fn until_in_the_way(&self, id: CopyId) {
-        match &self.node {
-            Some(node) => node.signs.deploys().until_in_the_way(id).await,
-            None => pending().await,
-        }
-    }
-
-    /// What the caller of the deploy of the whole bot with this number has asked for.
-    pub(super) fn options_of_deploy(&self, number: u32) -> DeployOptions {
-        self.node.as_ref().map(|node| node.signs.deploys().options_of(number)).unwrap_or_default()
-    }
-
-    /// Fails if that deploy must replace no more processes, because its new ones keep crashing.
+    /// Fails if the deploy with this number must replace no more processes, because its new ones keep crashing.
     pub(super) fn check_crashes(&self, number: u32) -> Result<(), deploy::DeployError> {
-        let Some(node) = &self.node else { return Ok(()) };
-        node.signs.deploys().judge_crashes(number).map_err(|crashes| {
+        self.node.signs.deploys().judge_crashes(number).map_err(|crashes| {
             self.code.send_modify(|code| code.failed_process = None);
             let reason = deploy::DeployError::KeepsCrashing(crashes);
             deploy::failed("the remaining processes keep the old code", reason)

@@ -17,7 +17,7 @@ pub(super) struct Requests {
     pub(super) end: CancellationToken,
     pub(super) moved: CancellationToken,
     /// Knows whether `apolo stop` is in effect.
-    pub(super) node: Option<OwnBotLink>,
+    pub(super) node: OwnBotLink,
     pub(super) is_cut_off: watch::Receiver<bool>,
     pub(super) deploys: mpsc::Receiver<DeployRequest>,
     /// A deploy that has been received, and has not begun.
@@ -28,10 +28,6 @@ impl Requests {
     /// Waits for a request that interrupts this phase, and returns what follows. Cancel safe.
     pub(super) async fn interrupt(&mut self, phase: Phase) -> Step {
         let Self { end, moved, node, is_cut_off, deploys, next_deploy } = self;
-        let until_stopped = async |is_stopped| match &node {
-            Some(node) => node.until_stopped(is_stopped).await,
-            None => pending().await,
-        };
         let until_cut_off = async |wanted| {
             let mut changes = is_cut_off.clone();
             if changes.wait_for(|is_cut_off| *is_cut_off == wanted).await.is_err() {
@@ -50,8 +46,8 @@ impl Requests {
             biased;
             step = taken(phase, Request::End, end.cancelled()) => step,
             step = taken(phase, Request::Moved, moved.cancelled()) => step,
-            step = taken(phase, Request::Stop, until_stopped(true)) => step,
-            step = taken(phase, Request::Start, until_stopped(false)) => step,
+            step = taken(phase, Request::Stop, node.until_stopped(true)) => step,
+            step = taken(phase, Request::Start, node.until_stopped(false)) => step,
             step = taken(phase, Request::CutOff, until_cut_off(true)) => step,
             step = taken(phase, Request::Return, until_cut_off(false)) => step,
             step = taken(phase, Request::Deploy, until_deploy) => step,

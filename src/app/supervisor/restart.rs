@@ -19,13 +19,12 @@ use super::{
     task::Supervision,
     tree::ProcessTree,
 };
-use crate::app::node::OwnBotLink;
 use apolo_base::log::{debug, info, warn};
 
 impl Supervision {
     /// Starts the copy's first process, unless `apolo stop` is in effect. Returns the first step.
     pub(super) fn start_first_process(&mut self) -> Step {
-        if self.supervisor.node.as_ref().is_some_and(OwnBotLink::is_stopped) {
+        if self.supervisor.node.is_stopped() {
             self.state.send_replace(BotState::Stopped);
             return (Phase::Stopped, Action::Rest);
         }
@@ -91,8 +90,8 @@ impl Supervision {
                 self.has_run = true;
                 self.supervisor.note_ready();
             }
-            if is_ready && let Some(node) = &self.supervisor.node {
-                node.output.note_ready(pid, has_passed);
+            if is_ready {
+                self.supervisor.node.output.note_ready(pid, has_passed);
             }
             let has_logged_in = process.life.has_logged_in;
             let has_changed = |claims: &ProcessClaims| {
@@ -118,10 +117,8 @@ impl Supervision {
 
     /// Decides whether another process follows the running one, which has ended by itself.
     async fn follow_end(&mut self, pid: u32, end: ProcessEnd) -> Outcome {
-        if let Some(node) = &self.supervisor.node
-            && !end.is_success()
-        {
-            node.output.note_crash(pid);
+        if !end.is_success() {
+            self.supervisor.node.output.note_crash(pid);
         }
         self.note_precedent().await;
         let fails_trial = self
@@ -172,7 +169,7 @@ impl Supervision {
             warn!(%status, wait = ?self.ends.pause(), "the bot has crashed, and will be started again");
             metrics::counter!("apolo_bot_crashes_total").increment(1);
         }
-        self.state.send_replace(BotState::Crashed { status, is_success, in_a_row: self.ends.own });
+        self.state.send_replace(BotState::Crashed { status, in_a_row: self.ends.own });
     }
 
     pub(super) fn start_running(&mut self) -> io::Result<()> {
@@ -189,14 +186,14 @@ impl Supervision {
         if self.has_unproved_code && self.running.is_none() {
             claims.start.begin_trial_alone();
         }
-        let start = ProcessStart { id: claims.start.id, shard, node: node.as_ref() };
+        let start = ProcessStart { id: claims.start.id, shard, node };
         let tree = ProcessTree::new(launcher.start(start)?, rules);
         self.newest = Some(tree.process.id());
         debug!(pid = tree.process.id(), "the bot has been started");
         let life = ProcessLife::new(rules.hangs, Instant::now());
         let bypass = BypassWatch {
             launcher: Arc::clone(launcher),
-            logins: node.as_ref().map(|node| node.logins.clone()),
+            logins: node.logins.clone(),
             process: tree.process.id(),
         };
         Ok(StartedProcess {
@@ -224,15 +221,14 @@ impl Supervisor {
     }
 
     fn note_ready(&self) {
-        if let Some((node, command)) = self.node.as_ref().zip(self.launcher.command()) {
-            node.note_ready(command);
+        if let Some(command) = self.launcher.command() {
+            self.node.note_ready(command);
         }
     }
 
     /// Whether the command has been ready at an earlier start of the node.
     fn was_ready(&self) -> bool {
-        let known = self.node.as_ref().zip(self.launcher.command());
-        known.is_some_and(|(node, command)| node.was_ready(&command))
+        self.launcher.command().is_some_and(|command| self.node.was_ready(&command))
     }
 }
 
@@ -241,7 +237,7 @@ async fn advise(Supervisor { launcher, node, .. }: Supervisor) {
     let cause = launcher.explain_silence().await;
     // A bot in another language may have connected by its own setting.
     if let Some(cause) = cause
-        && node.is_none_or(|node| node.claims().is_empty())
+        && node.claims().is_empty()
     {
         warn!("{cause}");
     }

@@ -16,7 +16,6 @@ use super::{
     process::{ProcessEnd, StartedProcess},
     task::Supervision,
 };
-use crate::app::node::OwnBotLink;
 use apolo_base::data_dir::PASSED_COMMIT;
 use apolo_base::hooks::spawn_blocking;
 use apolo_base::log::warn;
@@ -48,7 +47,7 @@ impl Supervision {
         let Some(process) = &self.running else { return };
         let verdict = self.start_trial.verdict.clone();
         verdict.send_replace(StartVerdict { pid: self.newest, is_pending: true, failure: None });
-        let timeout = self.supervisor.node.as_ref().and_then(OwnBotLink::timeout_of_start);
+        let timeout = self.supervisor.node.timeout_of_start();
         let overdue = self.supervisor.until_overdue(process, timeout);
         let limits = async move { conclude(&verdict, Some(&overdue.await)) };
         self.start_trial.limits = Some(AbortOnDropHandle::new(tokio::spawn(limits)));
@@ -125,8 +124,8 @@ fn conclude(verdict: &watch::Sender<StartVerdict>, failure: Option<&DeployError>
 
 impl Supervisor {
     pub(super) fn note_passed_commit(&self, pid: u32) {
-        let (Some(node), Some(commit)) = (&self.node, self.launcher.commit(pid)) else { return };
-        let path = node.data_dir.join(PASSED_COMMIT);
+        let Some(commit) = self.launcher.commit(pid) else { return };
+        let path = self.node.data_dir.join(PASSED_COMMIT);
         // Nothing waits for the disk. If the note is lost, `apolo ship` asks for the commit that runs.
         drop(spawn_blocking(move || {
             if let Err(error) = fs::write(path, commit) {

@@ -66,9 +66,9 @@ impl Supervision {
 pub(super) async fn finish_commands(
     process: &mut StartedProcess,
     delay: Duration,
-) -> Option<StoppedEvents> {
+) -> StoppedEvents {
     let due = Instant::now() + delay;
-    process.bar = process.claims.bar();
+    process.bar_claims();
     let stopped = process.claims.stop_events().await;
     let cannot_answer = |claims: &ProcessClaims| {
         let seen = claims.observation();

@@ -79,7 +79,8 @@ fn tend(run: &DevRun, panel: &mut Panel) {
     let seen = run.seen.borrow();
     let name = seen.view.as_ref().and_then(|view| view.leader.as_deref()).unwrap_or("node");
     let dashboard = run.node.own_bot_link().http_addr();
-    panel.tend(seen.view.as_ref(), &[PanelNode { name, dashboard, is_running: true }]);
+    let data_dir = run.data_dir.clone();
+    panel.tend(seen.view.as_ref(), &[PanelNode { name, dashboard, data_dir, is_running: true }]);
 }
 
 fn start_bar(run: &DevRun, screen: Option<&Term>, max_concurrency: u32) -> ProgressBar {

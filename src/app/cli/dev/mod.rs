@@ -12,10 +12,20 @@ mod recorder;
 mod sandbox;
 mod verdict;
 
-use std::{ffi::OsString, fs::File, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    ffi::OsString,
+    fs::File,
+    future::pending,
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use clap::builder::ArgPredicate::IsPresent;
 use console::Term;
+use futures_util::future::OptionFuture;
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
@@ -29,16 +39,13 @@ use super::{
     client::ApiClient,
     configure::{configure, warn_of_misplaced_settings},
     dev_runs,
-    launch::{
-        BotCommand, beside,
-        bypass::{BypassGuard, guarded},
-    },
+    launch::{BotCommand, DevFlags, bypass::guarded, catch_bot_signals, is_under_nohup},
     output::{reached, say, thousands},
     run::consumers,
     values,
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
-use crate::app::supervisor::{BotRules, CopyRunner, Supervisor};
+use crate::app::supervisor::{BotEnd, BotRules, CopyRunner, Supervisor};
 use apolo_base::config::{Config, Environment, Intents, NodeFlags, SettingKey, load};
 use apolo_base::model::{ShardTotal, Token};
 use apolo_base::telemetry;
@@ -121,24 +128,8 @@ impl Arguments {
         !self.command.is_empty() && !self.sandbox.no_sandbox
     }
 
-    /// The supervisor of the user's bot, if there is one. A bot without a sandbox gets a guard.
-    fn bot(
-        &self,
-        gateway: Option<SocketAddr>,
-        sandbox: Option<&Sandbox>,
-    ) -> Result<(Option<Supervisor>, Option<BypassGuard>), CommandFailure> {
-        if self.command.is_empty() {
-            return Ok((None, None));
-        }
-        let mut command =
-            BotCommand::local(self.command.clone(), gateway)?.with_false_token(&self.token())?;
-        command.sandbox = sandbox.map(Sandbox::entry);
-        let guard = if sandbox.is_none() { Some(BypassGuard::of(&command)?) } else { None };
-        Ok((Some(Supervisor::new(command)), guard))
-    }
-
     /// Checks the settings. A single node keeps the defaults of `apolo run`. Several are there to show a failover, so
-    /// the bot gets every event, and its commands wait for it, unless a setting says otherwise.
+    /// the bot moves. Unless a setting says otherwise, it also gets every event, and its commands wait for it.
     fn prepare(&mut self) -> Result<(), CommandFailure> {
         check_guilds(self)?;
         check_flags(&self.flags, self.nodes)?;
@@ -151,8 +142,20 @@ impl Arguments {
         if !config.is_set(SettingKey::Repeats) {
             self.flags = self.flags.clone().or("repeats", "on");
         }
-        if !self.command.is_empty() && !config.is_set(SettingKey::HoldCommands) {
+        if self.command.is_empty() {
+            return Ok(());
+        }
+        if self.flags.has("bot-moves") && !config.bot_moves {
+            return Err(CommandFailure::usage("--bot-moves never has no effect here")
+                .help("With --nodes, the bot always moves, to show a failover."));
+        }
+        self.flags = self.flags.clone().or("bot-moves", "always");
+        if !config.is_set(SettingKey::HoldCommands) {
             self.flags = self.flags.clone().or("hold-commands", "2min");
+        }
+        // With held commands, each deploy and the end of the run would wait for 5 s.
+        if config.stop_delay.is_none() {
+            self.flags = self.flags.clone().or("stop-delay", "1s");
         }
         Ok(())
     }
@@ -176,9 +179,9 @@ Examples:
 This needs neither a token nor Discord. It accepts any token and all intents.
 Your bot runs in a sandbox: it reaches only apolo, and its changes to files are
 gone after a deploy or the run. A single node has the defaults of `apolo run`,
-and --nodes sets `--repeats on --hold-commands 2min`. In the same folder, `apolo
-status`, `logs`, `events` and `deploy` find this run. Other commands need its
---data-dir.";
+and --nodes sets `--bot-moves always --repeats on --hold-commands 2min`. In the
+same folder, `apolo status`, `logs`, `events` and `deploy` find this run. Other
+commands need its --data-dir.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -213,6 +216,16 @@ fn check_flags(flags: &NodeFlags, nodes: usize) -> Result<(), CommandFailure> {
     }
 }
 
+/// How a node has to start the user's bot.
+fn dev_flags(sandbox: Option<&Sandbox>) -> DevFlags {
+    DevFlags {
+        dev: true,
+        dev_sandbox: sandbox.map(Sandbox::keeper),
+        dev_sandbox_folder: sandbox.map(|sandbox| sandbox.folder().into()),
+        dev_token_file: Environment::of_process().raw("DISCORD_TOKEN_FILE").is_some(),
+    }
+}
+
 /// Listens on this address. If the user has not set it and the port is in use, a free port is used instead.
 async fn listen(
     port: Port,
@@ -229,6 +242,7 @@ struct DevRun {
     simulator: Simulator,
     node: Node,
     bot: Recorder,
+    data_dir: PathBuf,
     started: Instant,
     /// The node is asked only in a run with a bot.
     seen: watch::Receiver<PolledNodes>,
@@ -298,22 +312,65 @@ async fn run_single(
         let client = ApiClient::new(&local)?;
         tokio::spawn(poll::poll([client].into(), sender));
     }
-    let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
+    let data_dir = config.data_dir.clone();
+    let run = DevRun { simulator, node, bot, data_dir, started: Instant::now(), seen };
     if let Some(sandbox) = &mut sandbox {
         sandbox.allow(bots_ports(&run, &arguments.flags))?;
     }
-    let (own_bot, guard) = arguments.bot(run.node.gateway_addr(), sandbox.as_deref())?;
-    let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config)));
-    let runner = own_bot.clone().map(|bot| CopyRunner::new(bot, &run.node));
+    let mut own_bot = None;
+    if panel.has_bot() {
+        let command = BotCommand::local(arguments.command.clone(), run.node.gateway_addr())?;
+        let (command, guard) = dev_flags(sandbox.as_deref()).apply(command, &arguments.token())?;
+        own_bot = Some((Supervisor::new(command, &run.node, BotRules::of(&config)), guard));
+    }
     panel.introduce()?;
     introduce(&run, arguments, &config, log)?;
-    let started = panel.bot.clone();
+    let (supervisor, guard) = own_bot.unzip();
+    let running = supervisor.map(|supervisor| run_bot(supervisor, &run.node, &panel, &stop));
+    let running = OptionFuture::from(running.transpose()?);
     let limit = arguments.run_for.map(|span| run.started + span);
+    let last_call = run.node.own_bot_link().last_call;
     let watched = async {
+        let _ended = last_call.begun.drop_guard_ref();
         live::watch(&run, &mut panel, screen, arguments.max_concurrency, &stop, limit).await;
         Box::pin(finish(run, panel, config)).await
     };
-    beside(own_bot, runner, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
+    let both = async {
+        let (finished, ran) = tokio::join!(Box::pin(watched), Box::pin(running));
+        ran.transpose()?;
+        finished
+    };
+    guarded(guard.flatten(), &stop, Box::pin(both)).await
+}
+
+/// Runs the user's bot until its node stops. If the bot ends for good, `stop` is cancelled.
+fn run_bot(
+    supervisor: Supervisor,
+    node: &Node,
+    panel: &Panel,
+    stop: &CancellationToken,
+) -> Result<impl Future<Output = Result<(), CommandFailure>> + use<>, CommandFailure> {
+    let signals = catch_bot_signals(stop)?;
+    let running = CopyRunner::new(supervisor.with_signals(signals.clone()), node).run_for_dev();
+    let has_exited = panel.has_exited.clone();
+    let stop = stop.clone();
+    Ok(async move {
+        let _ended = stop.drop_guard_ref();
+        // The chat and `apolo deploy` deploy, so SIGHUP ends the run.
+        let hangup = async {
+            signals.deploy.notified().await;
+            if !is_under_nohup() {
+                stop.cancel();
+            }
+            pending::<!>().await
+        };
+        let end = tokio::select! {
+            end = Box::pin(running) => end?,
+            never = hangup => never,
+        };
+        has_exited.store(end == BotEnd::Exited, Ordering::Relaxed);
+        Ok(())
+    })
 }
 
 /// The ports that the bot reaches from its sandbox. It may want the default ports from 3000 on for itself.

@@ -2,7 +2,11 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -13,12 +17,18 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Arguments, gateway::conclusion, sandbox};
 use crate::app::cli::{
     CommandFailure,
+    client::ApiClient,
+    deploy,
     dev_runs::cache_file,
     output::{reached, say},
 };
-use crate::app::supervisor::{BotEnd, BotState, SupervisedBot};
+use crate::app::supervisor::NOT_FOUND;
+use apolo_base::config::Config;
 use apolo_base::model::{ShardTotal, shard_for_guild};
-use apolo_ports::api::{BacklogView, BotShardStatus, StatusView};
+use apolo_consensus::state::copies::EndKind;
+use apolo_ports::api::{
+    BacklogView, BotShardStatus, CopiesView, CopyRow, CopyStatus, DeployOptions, StatusView,
+};
 use apolo_simulator::{ChatLink, Simulator};
 
 /// The names of the bot's buttons. That of a node is `kill-` and its name.
@@ -31,9 +41,9 @@ const COMMANDS: &str = "json";
 #[derive(Debug)]
 pub(super) struct Panel {
     pub(super) chat: ChatLink,
-    /// The user's bot, once it was started.
-    pub(super) bot: Arc<OnceLock<SupervisedBot>>,
-    /// Its command. `None` for a run without a bot.
+    /// Set if the user's bot has ended for good, with status 0.
+    pub(super) has_exited: Arc<AtomicBool>,
+    /// The bot's command. `None` for a run without a bot.
     command: Option<String>,
     /// Whether the nodes may remember a bot of an earlier run.
     has_old_data: bool,
@@ -41,6 +51,8 @@ pub(super) struct Panel {
     is_ready: bool,
     was_ready: bool,
     crashed_at: Option<Instant>,
+    /// The node of the bot's last crash, and the number of its crashes there.
+    counted: Option<(String, u32)>,
     /// How the bot's last process that crashed has ended.
     last_crash: Option<String>,
     /// What the sandbox may have to do with a failure of the bot, until that is printed.
@@ -53,6 +65,7 @@ pub(super) struct Panel {
 pub(super) struct PanelNode<'a> {
     pub(super) name: &'a str,
     pub(super) dashboard: SocketAddr,
+    pub(super) data_dir: PathBuf,
     pub(super) is_running: bool,
 }
 
@@ -65,13 +78,14 @@ impl Panel {
         chat.show(json!({}), !words.is_empty());
         Self {
             chat,
-            bot: Arc::default(),
+            has_exited: Arc::default(),
             command: (!words.is_empty()).then(|| words.join(" ")),
             has_old_data: arguments.flags.has("data-dir"),
             has_connected: false,
             is_ready: false,
             was_ready: false,
             crashed_at: None,
+            counted: None,
             last_crash: None,
             advice: arguments.needs_sandbox().then_some(sandbox::ADVICE),
             deploy: None,
@@ -104,16 +118,17 @@ impl Panel {
     ) -> Vec<String> {
         self.observe(view);
         self.deploy.take_if(|task| task.is_finished());
-        let state = self.bot_state();
-        let has_crashed = self.deploy.is_none() && matches!(state, Some(BotState::Crashed { .. }));
-        let (status, pid) = match state {
-            _ if self.deploy.is_some() => ("deploying", None),
-            Some(BotState::Starting { pid } | BotState::Ready { pid, .. }) => {
-                (if self.is_ready { "connected" } else { "connecting" }, Some(pid))
-            }
-            Some(BotState::Crashed { .. }) => ("crashed", None),
-            Some(BotState::Stopped | BotState::Ended(_)) => ("ended", None),
-            None => ("waiting", None),
+        let copies = view.and_then(copies_of);
+        let copy = if self.deploy.is_none() { copies.and_then(present_copy) } else { None };
+        let pid = copy.and_then(|copy| copy.usage.as_ref()?.pid);
+        let has_crashed = copy.is_some_and(|copy| copy.status == CopyStatus::Crashed);
+        let status = match pid {
+            Some(_) if self.is_ready => "connected",
+            Some(_) => "connecting",
+            None if self.deploy.is_some() => "deploying",
+            None if has_crashed => "crashed",
+            None if copies.is_some_and(|copies| copies.stopped) => "ended",
+            None => "waiting",
         };
         let mortal = nodes.iter().filter(|node| node.is_running && nodes.len() > 1);
         let mut buttons: Vec<_> = mortal.map(|node| format!("kill-{}", node.name)).collect();
@@ -125,6 +140,7 @@ impl Panel {
             .command
             .as_ref()
             .map(|command| json!({ "command": command, "status": status, "pid": pid }));
+        let asked = nodes.iter().find(|node| node.is_running).map(|node| node.data_dir.clone());
         let nodes: Value = nodes.iter().map(|node| node.shown(view)).collect();
         let stage = json!({ "bot": bot, "nodes": nodes, "buttons": buttons });
         let mut pressed = self.chat.show(stage, self.has_bot() && !self.was_ready);
@@ -136,9 +152,9 @@ impl Panel {
             self.crashed("the bot was killed");
         }
         if pressed.remove(DEPLOY_BOT)
-            && let Some(bot) = self.bot.get()
+            && let Some(data_dir) = asked
         {
-            let deploying = tokio::spawn(deploy(bot.clone(), self.chat.clone()));
+            let deploying = tokio::spawn(deploy(data_dir, self.chat.clone()));
             self.deploy = Some(AbortOnDropHandle::new(deploying));
         }
         pressed
@@ -150,31 +166,19 @@ impl Panel {
 
     /// Notes whether the bot is connected, on any of the ports.
     pub(super) fn observe(&mut self, view: Option<&StatusView>) {
-        let state = self.bot_state();
-        let before = self.is_ready;
-        if state.is_some()
-            && let Some(view) = view
+        let Some((view, copies)) = view.zip(view.and_then(copies_of)) else { return };
+        let has_crashed = self.count_crash(copies);
+        let before = self.is_ready && !has_crashed;
+        let rows = view.gateway.as_ref().map_or(&[][..], |gateway| &gateway.bot_shards);
+        let mut groups = view.consumers.iter().flat_map(|consumers| &consumers.groups);
+        self.is_ready = rows.iter().any(|row| row.status == BotShardStatus::Connected)
+            || groups.any(|group| group.consumers > 0);
+        self.has_connected |= !rows.is_empty() && !self.has_old_data;
+        if self.was_ready
+            && copies.rows.iter().any(|row| row.status == CopyStatus::Lost)
+            && !self.is_ready
         {
-            let rows = view.gateway.as_ref().map_or(&[][..], |gateway| &gateway.bot_shards);
-            let mut groups = view.consumers.iter().flat_map(|consumers| &consumers.groups);
-            self.is_ready = rows.iter().any(|row| row.status == BotShardStatus::Connected)
-                || groups.any(|group| group.consumers > 0);
-            self.has_connected |= !rows.is_empty() && !self.has_old_data;
-        }
-        match state {
-            Some(BotState::Ready { .. }) => self.is_ready = true,
-            Some(BotState::Crashed { status, is_success, .. }) => {
-                let verb = if is_success { "ended" } else { "crashed" };
-                let crash = format!("the bot has {verb} ({status})");
-                // The button has noted its kill by now.
-                if self.crashed_at.is_none() {
-                    // If the output is closed, the run's last lines fail.
-                    let _ = self.advice.take().map(say);
-                }
-                self.crashed(&crash);
-                self.last_crash = Some(crash);
-            }
-            _ => {}
+            self.crashed("the bot has lost its node");
         }
         if self.is_ready
             && !before
@@ -187,6 +191,27 @@ impl Panel {
         self.has_connected |= self.is_ready;
     }
 
+    /// Returns whether a process has ended by itself since the last call.
+    fn count_crash(&mut self, copies: &CopiesView) -> bool {
+        let Some(CopyRow { node, restarts, last_end: Some(end), .. }) = present_copy(copies) else {
+            return false;
+        };
+        let count = (node.clone(), *restarts);
+        if self.counted.replace(count.clone()) == Some(count) {
+            return false;
+        }
+        let verb = if EndKind::of(end) == EndKind::Success { "ended" } else { "crashed" };
+        let crash = format!("the bot has {verb} ({end})");
+        // The button has noted its kill by now.
+        if self.crashed_at.is_none() {
+            // If the output is closed, the run's last lines fail.
+            let _ = self.advice.take().map(say);
+        }
+        self.crashed(&crash);
+        self.last_crash = Some(crash);
+        true
+    }
+
     fn crashed(&mut self, what: &str) {
         if self.crashed_at.is_none() {
             self.crashed_at = Some(Instant::now());
@@ -194,15 +219,23 @@ impl Panel {
         }
     }
 
-    fn bot_state(&self) -> Option<BotState> {
-        Some(self.bot.get()?.states().borrow().clone())
+    /// Fails if the bot's command does not exist. Nodes of a cluster would try it for ever.
+    pub(super) fn check_command(&self, view: Option<&StatusView>) -> Result<(), CommandFailure> {
+        let end =
+            view.and_then(copies_of).and_then(|copies| present_copy(copies)?.last_end.as_deref());
+        if !self.has_connected && end.map(EndKind::of) == Some(EndKind::CommandNotFound) {
+            return Err(
+                CommandFailure::failed("the bot's command can't be run").with_status(NOT_FOUND)
+            );
+        }
+        Ok(())
     }
 
     /// Prints the last line of a run in which the nodes got every event. Fails if the bot never connected, unless it
     /// was a script that only registers commands.
     pub(super) fn conclude(mut self, backlog: BacklogView) -> Result<(), CommandFailure> {
         self.chat.take_warnings().into_iter().try_for_each(say)?;
-        let has_exited = self.bot_state() == Some(BotState::Ended(BotEnd::Exited));
+        let has_exited = self.has_exited.load(Ordering::Relaxed);
         let exit = has_exited.then_some("the bot has ended by itself (exit status: 0)");
         let end = exit.or(self.last_crash.as_deref());
         if !self.has_bot() || self.has_connected {
@@ -243,10 +276,31 @@ impl PanelNode<'_> {
     }
 }
 
-async fn deploy(bot: SupervisedBot, chat: ChatLink) {
+/// A client for the node with this data directory. Its socket needs no token.
+pub(super) fn client_at(data_dir: &Path) -> Result<ApiClient, CommandFailure> {
+    let mut config = Config::default();
+    config.data_dir = data_dir.into();
+    ApiClient::new(&config)
+}
+
+fn copies_of(view: &StatusView) -> Option<&CopiesView> {
+    view.gateway.as_ref()?.copies.as_ref()
+}
+
+/// The copy that runs the bot. In a move, this is the new one.
+fn present_copy(copies: &CopiesView) -> Option<&CopyRow> {
+    copies.rows.iter().rfind(|row| !matches!(row.status, CopyStatus::Stopping | CopyStatus::Lost))
+}
+
+/// Deploys as `apolo deploy` does. The terminal has the bot's output already.
+async fn deploy(data_dir: PathBuf, chat: ChatLink) {
     chat.note("resuming", "deploying a new process of the bot");
-    match bot.deploy().await {
+    let deployed = async {
+        let client = client_at(&data_dir)?;
+        deploy::follow(&client, DeployOptions::default(), async |_| Ok(())).await
+    };
+    match deployed.await {
         Ok(()) => chat.note("ready", "the deploy is done"),
-        Err(reason) => chat.note("down", &format!("the deploy has failed: {reason}")),
+        Err(failure) => chat.note("down", &failure.message()),
     }
 }

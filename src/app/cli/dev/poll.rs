@@ -10,7 +10,7 @@ use tokio::{
 
 use crate::app::cli::client::ApiClient;
 use apolo_base::model::{SessionNumber, ShardId};
-use apolo_ports::api::{BacklogView, StatusView, gateway_readiness};
+use apolo_ports::api::{BacklogView, CopiesView, StatusView, gateway_readiness};
 
 /// How often the nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(400);
@@ -96,13 +96,20 @@ fn note(checkpoints: &mut Checkpoints, views: &[StatusView]) {
     }
 }
 
-/// Merges the views. The rows of a shard come from its owner, if the owner answered.
+/// Merges the views. The rows of a shard come from its owner, and the bot's process from its node, if these have answered.
 fn merge(views: Vec<StatusView>) -> Option<StatusView> {
     let mut views = views.into_iter().filter(|view| view.waiting.is_none());
     let mut merged = views.next()?;
-    for view in views {
-        if let Some((all, own)) = merged.consumers.as_mut().zip(view.consumers) {
+    for mut view in views {
+        let name = view.node.name.clone();
+        if let Some((all, own)) = merged.consumers.as_mut().zip(view.consumers.take()) {
             all.groups.extend(own.groups);
+        }
+        if let Some((all, own)) = copies_of(&mut merged).zip(copies_of(&mut view)) {
+            let own = own.rows.iter().rfind(|row| row.node == name);
+            for row in all.rows.iter_mut().filter(|row| row.node == name) {
+                row.usage = own.and_then(|own| own.usage.clone());
+            }
         }
         for row in view.shards.into_iter().filter(|row| row.here) {
             let known = merged.shards.iter_mut().find(|known| known.shard == row.shard);
@@ -112,6 +119,10 @@ fn merge(views: Vec<StatusView>) -> Option<StatusView> {
         }
     }
     Some(merged)
+}
+
+fn copies_of(view: &mut StatusView) -> Option<&mut CopiesView> {
+    view.gateway.as_mut()?.copies.as_mut()
 }
 
 #[cfg(test)]

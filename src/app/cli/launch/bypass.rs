@@ -42,15 +42,16 @@ pub(in crate::app::cli) struct BypassGuard {
 
 impl BotCommand {
     /// Replaces the bot's tokens with the simulator's.
-    pub(in crate::app::cli) fn with_false_token(
+    pub(super) fn with_false_token(
         mut self,
         token: &Token,
+        needs_file: bool,
     ) -> Result<Self, CommandFailure> {
         let own = Environment::of_process();
         for name in dot_env::names_of_tokens(Path::new("."), &own) {
             self = self.with_variable(&name, token.expose());
         }
-        if own.raw("DISCORD_TOKEN_FILE").is_some() {
+        if needs_file {
             let file = self.reports.path().join("simulated-token");
             fs::write(&file, token.expose()).map_err(|error| not_started(&error))?;
             self = self.with_variable("DISCORD_TOKEN_FILE", &file.to_string_lossy());
@@ -60,7 +61,7 @@ impl BotCommand {
 }
 
 impl BypassGuard {
-    pub(in crate::app::cli) fn of(command: &BotCommand) -> Result<Self, CommandFailure> {
+    pub(super) fn of(command: &BotCommand) -> Result<Self, CommandFailure> {
         let reports = command.reports.path().to_owned();
         // If this folder exists, each process reports there that it has loaded the scripts.
         fs::create_dir(reports.join("loaded")).map_err(|error| not_started(&error))?;

@@ -8,8 +8,8 @@
 //!
 //! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `parts.rs` joins them
 //! from the folders `preload` and `sitecustomize`, which have a file for each job, and `scripts.rs` installs them.
-//! `silence.rs` says why a bot has not connected, and `bypass.rs` keeps a bot under `apolo dev` from Discord.
-//! `sandbox` keeps that bot from its real files.
+//! `silence.rs` says why a bot has not connected. `dev.rs` prepares a bot for `apolo dev`: `bypass.rs` keeps it from Discord,
+//! and `sandbox` from its real files.
 //! `failover.rs` stands between a bot and several nodes, and `alive.rs` tells a probe whether it hangs.
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
@@ -19,9 +19,9 @@
 //! cluster.
 
 pub(super) mod alive;
-#[cfg(feature = "simulator")]
 pub(super) mod bypass;
 mod commits;
+mod dev;
 pub(super) mod exec;
 mod failover;
 pub(super) mod init;
@@ -33,10 +33,11 @@ mod silence;
 mod supervise;
 mod workplace;
 
+pub(super) use dev::DevFlags;
 pub(super) use inspect::Inspector;
 #[cfg(feature = "simulator")]
-pub(super) use supervise::beside;
-pub(super) use supervise::{catch_bot_signals, caught, flush_bot_output};
+pub(super) use supervise::{TerminalUse, is_in_background};
+pub(super) use supervise::{catch_bot_signals, caught, flush_bot_output, is_under_nohup};
 pub(super) use workplace::{bot_folder, settle_folders};
 
 use std::{
@@ -74,7 +75,7 @@ pub(super) struct BotCommand {
     apolo: PathBuf,
     /// These may be secret, so they get no copy in `NODE_OPTIONS`.
     variables: Vec<(String, OsString)>,
-    pub(super) sandbox: Option<SandboxEntry>,
+    sandbox: Option<SandboxEntry>,
 }
 
 impl BotCommand {
@@ -140,7 +141,7 @@ impl BotCommand {
         let apolo = if self.apolo.exists() { &self.apolo } else { &running };
         let mut process = Command::new(apolo);
         // A child would get the default action for a signal that apolo catches. Only a shell can ignore it again.
-        if supervise::is_under_nohup() && Path::new("/bin/sh").exists() {
+        if is_under_nohup() && Path::new("/bin/sh").exists() {
             process = Command::new("/bin/sh");
             process.args(["-c", r#"trap '' HUP; exec "$@""#, "sh"]).arg(apolo);
         }

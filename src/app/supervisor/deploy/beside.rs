@@ -184,14 +184,7 @@ fn was_killed(status: ExitStatus) -> bool {
 impl Supervisor {
     fn warn_of_kill(&self) {
         warn!("{KILLED_IN_DEPLOY}");
-        self.note_kill(true);
-    }
-
-    /// Sets whether the status warns of a kill in the last deploy.
-    pub(super) fn note_kill(&self, was_killed: bool) {
-        if let Some(node) = &self.node {
-            node.signs.show_kill_in_deploy(was_killed);
-        }
+        self.node.signs.show_kill_in_deploy(true);
     }
 }
 

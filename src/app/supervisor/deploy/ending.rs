@@ -55,10 +55,8 @@ impl Supervision {
         self.abandon_work();
         self.note_precedent().await;
         let received = self.supervisor.signals.ending.get().copied();
-        if let Some(node) = &self.supervisor.node
-            && received.is_some()
-        {
-            node.prepare_stop().await;
+        if received.is_some() {
+            self.supervisor.node.prepare_stop().await;
         }
         let is_deploying = self.other.is_some();
         let delay = self.delay_without_successor();
@@ -76,7 +74,7 @@ impl Supervision {
     async fn kill_paused(&mut self) {
         self.abandon_work();
         if let Some(paused) = &mut self.running {
-            paused.bar = paused.claims.bar();
+            paused.bar_claims();
             paused.tree.kill().await;
         }
         self.running = None;
@@ -99,7 +97,7 @@ async fn discard(place: &mut Option<StartedProcess>, works: bool) {
 
 /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
 async fn stop(process: &mut StartedProcess) {
-    process.bar = process.claims.bar();
+    process.bar_claims();
     let _stopped = process.claims.stop_events().await;
     process.end(Signal::TERM).await;
 }

@@ -117,11 +117,10 @@ impl Supervision {
         }
         self.has_run = true;
         self.supervisor.launcher.note_deploy();
-        if let Some(node) = &self.supervisor.node {
-            node.connections.note_deploy(self.options.shard, Instant::now());
-        }
-        self.supervisor.note_kill(false);
-        self.allow_takeovers().await;
+        let node = &self.supervisor.node;
+        node.connections.note_deploy(self.options.shard, Instant::now());
+        node.signs.show_kill_in_deploy(false);
+        node.allow_takeovers().await;
         self.note_precedent().await;
         let reports = Reports::of(self.running.as_ref());
         self.deploy.old = Predecessor { reports, precedent: self.precedent_of_deploy() };
@@ -230,12 +229,6 @@ impl Supervision {
             let _ = request.result.send(failure.map_or(Ok(()), Err));
         }
         Outcome::Done
-    }
-
-    pub(super) async fn allow_takeovers(&self) {
-        if let Some(node) = &self.supervisor.node {
-            node.allow_takeovers().await;
-        }
     }
 }
 

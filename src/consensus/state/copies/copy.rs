@@ -75,15 +75,23 @@ pub enum EndKind {
     Crash,
 }
 
+impl EndKind {
+    /// What an end means. Released nodes store an end only in words, so these words are data.
+    #[must_use]
+    pub fn of(end: &str) -> Self {
+        match end {
+            "exit status: 0" => Self::Success,
+            "exit status: 127" => Self::CommandNotFound,
+            _ => Self::Crash,
+        }
+    }
+}
+
 impl CopyReport {
-    /// What the last end means. Released nodes store an end only in words, so these words are data.
+    /// What the last end means.
     #[must_use]
     pub fn end_kind(&self) -> Option<EndKind> {
-        Some(match self.last_end.as_deref()? {
-            "exit status: 0" => EndKind::Success,
-            "exit status: 127" => EndKind::CommandNotFound,
-            _ => EndKind::Crash,
-        })
+        self.last_end.as_deref().map(EndKind::of)
     }
 }
 

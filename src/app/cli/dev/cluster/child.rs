@@ -4,20 +4,20 @@
 //! outlives `apolo dev`.
 
 use std::{
+    ffi::OsString,
     fs::OpenOptions,
     io,
     net::{SocketAddr, TcpListener, UdpSocket},
-    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{self, Command, ExitStatus, Stdio},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::app::cli::CommandFailure;
+use crate::app::cli::{CommandFailure, launch::is_in_background};
 use apolo_base::model::Token;
 
-/// The file with the node's output.
+/// The file with the node's output. A node with the bot's command writes to the terminal instead, as the bot has to.
 const LOG_FILE: &str = "node.log";
 
 /// The log is outside the data directory, because a node refuses a data directory with other files.
@@ -46,6 +46,8 @@ pub(super) struct Child {
     pub(super) gateway: Option<SocketAddr>,
     dir: PathBuf,
     words: Vec<String>,
+    /// The words that give it the bot's command. They come last, and may be none.
+    bot: Vec<OsString>,
     /// The variables with its tokens.
     tokens: Vec<(&'static str, Token)>,
     process: Option<process::Child>,
@@ -68,7 +70,17 @@ impl Child {
             format!("--bot-addr={bots}"),
             format!("--data-dir={}", dir.join(DATA_DIR).display()),
         ]);
-        Self { name, addr, bots, gateway: None, dir, words, tokens: Vec::new(), process: None }
+        Self {
+            name,
+            addr,
+            bots,
+            gateway: None,
+            dir,
+            words,
+            bot: Vec::new(),
+            tokens: Vec::new(),
+            process: None,
+        }
     }
 
     /// Sets the address of the node's gateway, or closes it.
@@ -76,6 +88,12 @@ impl Child {
         let address = gateway.map_or_else(|| "none".to_owned(), |address| address.to_string());
         self.words.push(format!("--gateway-addr={address}"));
         self.gateway = gateway;
+        self
+    }
+
+    /// Sets the words that give it the bot's command.
+    pub(super) fn with_bot(mut self, words: &[OsString]) -> Self {
+        self.bot = words.to_vec();
         self
     }
 
@@ -97,30 +115,32 @@ impl Child {
             ))
         };
         std::fs::create_dir_all(&self.dir).map_err(failed)?;
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.dir.join(LOG_FILE))
-            .map_err(failed)?;
-        // Later starts must not undo an `apolo reshard`.
-        let words = self.words.clone();
-        self.words.retain(|word| word != "--new-sessions");
-        let process = Command::new(std::env::current_exe().map_err(failed)?)
+        let apolo = std::env::current_exe().map_err(failed)?;
+        let mut command = Command::new(&apolo);
+        command
+            .args(["exec", "--own-session", &format!("--end-with={}", process::id()), "--"])
+            .arg(apolo)
             .arg("join")
-            .arg(format!("--end-with={}", process::id()))
-            .args(words)
+            .args(&self.words)
+            .args(&self.bot)
             .env_remove("DISCORD_TOKEN_FILE")
             .env_remove("APOLO_BOT_TOKEN_FILE")
             .envs(self.tokens.iter().map(|(name, token)| (name, token.expose())))
             // Variables that are set for a real node must not make this one look for other nodes.
             .env_remove("APOLO_DISCOVER")
-            .env_remove("APOLO_JOIN_TOKEN_FILE")
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().map_err(failed)?)
-            .stderr(log)
-            .process_group(0)
-            .spawn()
-            .map_err(failed)?;
+            .env_remove("APOLO_JOIN_TOKEN_FILE");
+        // A job in the background must not take what is typed for the shell.
+        if self.bot.is_empty() || is_in_background(io::stdin()) {
+            command.stdin(Stdio::null());
+        }
+        if self.bot.is_empty() {
+            let log = OpenOptions::new().create(true).append(true).open(self.dir.join(LOG_FILE));
+            let log = log.map_err(failed)?;
+            command.stdout(log.try_clone().map_err(failed)?).stderr(log);
+        }
+        let process = command.spawn().map_err(failed)?;
+        // Later starts must not undo an `apolo reshard`.
+        self.words.retain(|word| word != "--new-sessions");
         let pid = process.id();
         self.process = Some(process);
         Ok(pid)
@@ -161,6 +181,9 @@ impl Child {
 
     /// The last lines of the log, and its path.
     pub(super) fn log_tail(&self) -> String {
+        if !self.bot.is_empty() {
+            return format!("The output of {} is above.", self.name);
+        }
         let path = self.dir.join(LOG_FILE);
         let bytes = std::fs::read(&path).unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);

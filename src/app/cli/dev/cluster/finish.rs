@@ -1,5 +1,5 @@
-//! Ends a run in order: stops the events, waits for the last checkpoints, stops the nodes one after another, and prints
-//! the summary.
+//! Ends a run in order: stops the events, waits for the last checkpoints, stops the bot and then the nodes one after another,
+//! and prints the summary.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ClusterRun, LOOK_EVERY,
+    ClusterRun, LOOK_EVERY, bot,
     child::Child,
     verdict::{judge, outstanding},
 };
@@ -16,7 +16,6 @@ use crate::app::cli::{
     dev::{complaint, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
-use crate::app::node::LastCall;
 use apolo_simulator::Truth;
 
 /// How long to wait for the last checkpoints. If a node was just killed, its loss has to be noticed first. If the
@@ -26,7 +25,7 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(30);
 /// How long a node may take to drain. The node itself stops after 9.5 s.
 const DRAIN_WITHIN: Duration = Duration::from_secs(12);
 
-pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), CommandFailure> {
+pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
     let deadline = Instant::now() + SETTLE_WITHIN;
@@ -39,7 +38,9 @@ pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), Co
         sleep(LOOK_EVERY).await;
     };
     let backlog = run.seen.borrow().backlog;
-    bot.make().await;
+    if run.panel.has_bot() {
+        bot::stop(&run.children).await;
+    }
     let draining = Instant::now();
     let killed = drain(&mut run.children).await;
     let drained = draining.elapsed();

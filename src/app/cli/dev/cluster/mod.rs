@@ -1,5 +1,7 @@
 //! `apolo dev --nodes N`: a cluster of real processes with a simulated Discord, to try out failovers by killing nodes.
 //!
+//! With a bot's command, every node gets it, and the cluster chooses the one that runs it.
+//!
 //! It promises:
 //!
 //! - No node outlives it, even if it is killed.
@@ -8,13 +10,14 @@
 //!   or wait for a bot that has gone.
 
 mod balancer;
+mod bot;
 mod child;
 mod deaths;
 mod finish;
 mod table;
 mod verdict;
 
-use std::{net::SocketAddr, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, path::Path, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -27,26 +30,24 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    Arguments, TOKEN, bot_token, gateway, listen, logs,
-    panel::{Panel, PanelNode},
+    Arguments, TOKEN, bot_token, dev_flags, gateway, listen, logs,
+    panel::{Panel, PanelNode, client_at},
     picture::DrawnLines,
     poll::{PolledNodes, poll, until_guilds_are_copied},
     reshard_command,
     sandbox::Sandbox,
     verdict::of_live_shards,
 };
-use crate::app::cli::launch::bypass::{BypassGuard, guarded};
 use crate::app::cli::{
     CommandFailure, ca,
     client::ApiClient,
     configure::configure,
     dev_runs,
-    launch::{beside, caught},
+    launch::{TerminalUse, caught},
     output::say,
 };
 use crate::app::node::SAME_SIGNAL_WITHIN;
 use crate::app::node::{NodeError, identify_time};
-use crate::app::supervisor::Supervisor;
 use apolo_base::config::{Config, SettingKey};
 use apolo_base::log::warn;
 use apolo_base::model::{Sequence, Token};
@@ -75,6 +76,9 @@ const START_WITHIN: Duration = Duration::from_secs(240);
 
 /// Settings that `apolo dev` uses itself, and does not pass on to the nodes.
 const OWN_SETTINGS: &[&str] = &["data-dir", "ca-dir", "gateway-addr"];
+
+/// The log of a node that shares the terminal with the bot: its errors, and what happens to the bot's process.
+const LOG_BESIDE_BOT: &str = "error,apolo::supervisor=warn,apolo::cli=warn";
 
 /// The state of a run.
 struct ClusterRun {
@@ -109,43 +113,30 @@ pub(super) async fn run(
     let at_once = CancellationToken::new();
     tokio::spawn(interrupted(stop.clone(), at_once.clone()));
 
-    let mut children = plan(arguments, &simulator, root, &config)?;
+    let mut children = plan(arguments, &simulator, root, &config, sandbox.as_deref())?;
     let _announced = dev_runs::announce(&children.iter().map(Child::data_dir).collect::<Vec<_>>());
     let clients = clients_of(&children, &config)?;
     let (sender, seen) = watch::channel(PolledNodes::default());
     panel.introduce()?;
     say(format_args!("dashboard  http://{}/", children[0].addr))?;
-    let balancer = open_gateway(&config, &children, seen.clone(), arguments).await?;
+    let balancer = open_gateway(&config, &children, &clients, seen.clone(), arguments).await?;
     let gateway = balancer.as_ref().map(|(address, _)| *address);
     if let Some(sandbox) = &mut sandbox {
-        let of_nodes = children.iter().flat_map(|child| [child.addr, child.bots]);
-        sandbox.allow(of_nodes.chain(gateway).chain([simulator.addr()]).collect())?;
+        let of_nodes =
+            children.iter().flat_map(|child| [Some(child.addr), Some(child.bots), child.gateway]);
+        sandbox.allow(of_nodes.chain([gateway, Some(simulator.addr())]).flatten().collect())?;
     }
-    let (own_bot, guard) = arguments.bot(gateway, sandbox.as_deref())?;
-    let own_bot = own_bot.map(|bot| bot.with_stop_signal(&config));
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
-    if own_bot.is_some() {
+    if panel.has_bot() {
         arguments.sandbox.introduce()?;
     }
     if let Some(log) = log {
         say(format_args!("log        {}", log.display()))?;
     }
-    for child in &mut children {
-        let pid = child.start()?;
-        say(format_args!("{:<10} http://{}  pid {pid}  kill -9 {pid}", child.name, child.addr))?;
-    }
-    let bots: Vec<_> = children.iter().map(|child| format!("ws://{}{PATH}", child.bots)).collect();
-    say(format_args!("bots       {} ({})", bots.join(" "), bot_token(&config)))?;
-    say("The first address of each node is its dashboard.")?;
-    let again = deaths::START_AGAIN_AFTER.as_secs();
-    say(format_args!(
-        "Kill a node and watch its shards resume. The node is restarted after {again} s."
-    ))?;
-    say(format_args!(
-        "Or change their number: {}",
-        reshard_command(arguments, &root.join(&children[0].name))
-    ))?;
+    // A killed node can't restore the modes that its bot has given the terminal.
+    let _terminal = if panel.has_bot() { TerminalUse::begin() } else { None };
+    start_nodes(&mut children, arguments, &config, root)?;
     tokio::spawn(poll(Arc::clone(&clients), sender));
     let run = ClusterRun {
         simulator,
@@ -161,9 +152,33 @@ pub(super) async fn run(
     };
     // The nodes are dropped with this future, which ends their processes.
     tokio::select! {
-        result = live(run, arguments, (own_bot, guard), &stop) => result,
+        result = live(run, arguments, &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
+}
+
+/// Starts the nodes, and says what to try with them.
+fn start_nodes(
+    children: &mut [Child],
+    arguments: &Arguments,
+    config: &Config,
+    root: &Path,
+) -> Result<(), CommandFailure> {
+    for child in children.iter_mut() {
+        let pid = child.start()?;
+        say(format_args!("{:<10} http://{}  pid {pid}  kill -9 {pid}", child.name, child.addr))?;
+    }
+    let bots: Vec<_> = children.iter().map(|child| format!("ws://{}{PATH}", child.bots)).collect();
+    say(format_args!("bots       {} ({})", bots.join(" "), bot_token(config)))?;
+    say("The first address of each node is its dashboard.")?;
+    let again = deaths::START_AGAIN_AFTER.as_secs();
+    say(format_args!(
+        "Kill a node and watch its shards resume. The node is restarted after {again} s."
+    ))?;
+    say(format_args!(
+        "Or change their number: {}",
+        reshard_command(arguments, &root.join(&children[0].name))
+    ))
 }
 
 fn clients_of(children: &[Child], config: &Config) -> Result<Arc<[ApiClient]>, CommandFailure> {
@@ -179,6 +194,7 @@ fn clients_of(children: &[Child], config: &Config) -> Result<Arc<[ApiClient]>, C
 async fn open_gateway(
     config: &Config,
     children: &[Child],
+    clients: &Arc<[ApiClient]>,
     seen: watch::Receiver<PolledNodes>,
     arguments: &Arguments,
 ) -> Result<Option<(SocketAddr, AbortOnDropHandle<()>)>, CommandFailure> {
@@ -187,25 +203,27 @@ async fn open_gateway(
     let address = listener.local_addr().map_err(NodeError::Socket)?;
     gateway::introduce(address, arguments)?;
     let gateways = children.iter().filter_map(|child| child.gateway).collect();
-    let balancing = tokio::spawn(balancer::balance(listener, gateways, seen));
+    let hosts = if arguments.command.is_empty() { Arc::default() } else { Arc::clone(clients) };
+    let balancing = tokio::spawn(balancer::balance(listener, gateways, seen, hosts));
     Ok(Some((address, AbortOnDropHandle::new(balancing))))
 }
 
 async fn live(
     mut run: ClusterRun,
     arguments: &Arguments,
-    (own_bot, guard): (Option<Supervisor>, Option<BypassGuard>),
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
+    let mut starting = None;
+    if run.panel.has_bot() {
+        let sockets = run.children.iter().map(|child| client_at(&child.data_dir()));
+        let ending = bot::end_earlier_stop(sockets.collect::<Result<_, _>>()?, run.seen.clone());
+        starting = Some(AbortOnDropHandle::new(tokio::spawn(ending)));
+    }
     let limit = arguments.run_for.map(|span| Instant::now() + span);
-    let last_call = own_bot.as_ref().map(|bot| bot.last_call.clone()).unwrap_or_default();
-    let started = run.panel.bot.clone();
-    let watched = async {
-        run.watch(stop, limit).await?;
-        finish::finish(run, &last_call).await
-    };
-    beside(own_bot, None, &started, stop, guarded(guard, stop, Box::pin(watched))).await
+    run.watch(stop, limit).await?;
+    drop(starting);
+    Box::pin(finish::finish(run)).await
 }
 
 /// The nodes with their addresses. Creates the certificate authority if needed.
@@ -214,6 +232,7 @@ fn plan(
     simulator: &Simulator,
     root: &Path,
     config: &Config,
+    sandbox: Option<&Sandbox>,
 ) -> Result<Vec<Child>, CommandFailure> {
     let failed =
         |what: &str, error: std::io::Error| CommandFailure::failed(format!("{what}: {error}"));
@@ -239,7 +258,9 @@ fn plan(
         format!("--discord-api={}", simulator.api_url()),
         format!("--total-shards={}", arguments.shards),
     ]);
-    for (key, text) in [("log-level", "info"), ("wait-for", "none")] {
+    let bot = bot_words(arguments, sandbox);
+    let log_level = if bot.is_empty() { "info" } else { LOG_BESIDE_BOT };
+    for (key, text) in [("log-level", log_level), ("wait-for", "none")] {
         if !arguments.flags.has(key) {
             words.push(format!("--{key}={text}"));
         }
@@ -258,9 +279,18 @@ fn plan(
         let gateway = gateway::wanted(config).map(|_| gateways[nth]);
         Child::new(name, (addr, bots), dir, &words)
             .with_gateway(gateway)
+            .with_bot(&bot)
             .with_tokens(arguments.token(), bot_token)
     };
     Ok(addresses.into_iter().zip(bots).enumerate().map(child).collect())
+}
+
+/// The words that give a node the bot's command. None for a run without a bot.
+fn bot_words(arguments: &Arguments, sandbox: Option<&Sandbox>) -> Vec<OsString> {
+    if arguments.command.is_empty() {
+        return Vec::new();
+    }
+    [dev_flags(sandbox).words(), vec!["--".into()], arguments.command.clone()].concat()
 }
 
 /// Cancels `stop` at the first signal to end, and `at_once` at the second.
@@ -404,12 +434,14 @@ impl ClusterRun {
         let nodes = self.children.iter().map(|child| PanelNode {
             name: &child.name,
             dashboard: child.addr,
+            data_dir: child.data_dir(),
             is_running: child.pid().is_some(),
         });
         let doomed = self.panel.tend(view.as_ref(), &nodes.collect::<Vec<_>>());
         for child in self.children.iter().filter(|child| doomed.contains(&child.name)) {
             child.signal(Signal::KILL);
         }
+        self.panel.check_command(view.as_ref())?;
         Ok(lines)
     }
 
@@ -422,7 +454,12 @@ impl ClusterRun {
         if !lines.is_empty() {
             self.picture.clear();
         }
-        lines.into_iter().try_for_each(say)
+        lines.into_iter().try_for_each(say)?;
+        // The node may have found that the bot goes past apolo. No other node must start it then.
+        match self.deaths.failure.take() {
+            Some(failure) if self.panel.has_bot() => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     fn draw(

@@ -13,6 +13,7 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr},
     os::unix::fs::PermissionsExt as _,
+    path::Path,
     process::Command,
     sync::Arc,
 };
@@ -25,7 +26,7 @@ use tokio::{
 
 use crate::app::cli::{
     CommandFailure,
-    launch::sandbox::{HOSTS_FILE, SandboxEntry, WITHOUT_SANDBOX},
+    launch::sandbox::{HOSTS_FILE, WITHOUT_SANDBOX},
     output::{reached, say},
 };
 use apolo_base::system::sandbox::SandboxKeeper;
@@ -97,8 +98,13 @@ impl Sandbox {
         addresses.try_for_each(|address| self.lead_out(address, address.to_string()))
     }
 
-    pub(super) fn entry(&self) -> SandboxEntry {
-        SandboxEntry::new(self.keeper.id(), self.folder.path().into())
+    /// The id of the process that holds the namespaces.
+    pub(super) fn keeper(&self) -> u32 {
+        self.keeper.id()
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        self.folder.path()
     }
 
     fn lead_out(&mut self, inside: SocketAddr, outside: String) -> Result<(), CommandFailure> {

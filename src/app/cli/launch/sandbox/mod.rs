@@ -1,7 +1,7 @@
 //! Starts each process of the bot of `apolo dev` in its sandbox, by way of `apolo exec --sandbox`.
 //!
 //! The run's folder has the file `hosts`, and a folder for each deploy with the bot's changes to its files. So these
-//! outlast a crash, but do not hide the owner's edits from the next deploy. `layout.rs` says what the bot sees, and
+//! outlast a crash and a move, but do not hide the owner's edits from the next deploy. `layout.rs` says what the bot sees, and
 //! `dev/sandbox` makes the sandbox and its network.
 
 mod layout;
@@ -9,9 +9,8 @@ mod layout;
 use std::{
     env,
     ffi::OsString,
-    io,
+    fs, io,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU64, Ordering},
 };
 
 use crate::app::cli::{CommandFailure, configure::warn};
@@ -27,10 +26,9 @@ pub(in crate::app::cli) const WITHOUT_SANDBOX: &str = "With --no-sandbox, the bo
 
 /// The way into a run's sandbox.
 #[derive(Debug)]
-pub(in crate::app::cli) struct SandboxEntry {
+pub(super) struct SandboxEntry {
     keeper: u32,
     folder: PathBuf,
-    deploys: AtomicU64,
 }
 
 /// The hidden flags of `apolo exec`.
@@ -48,19 +46,27 @@ pub(super) struct SandboxFlags {
 }
 
 impl SandboxEntry {
-    #[cfg_attr(not(feature = "simulator"), expect(dead_code, reason = "only `dev` has a sandbox"))]
-    pub(in crate::app::cli) const fn new(keeper: u32, folder: PathBuf) -> Self {
-        Self { keeper, folder, deploys: AtomicU64::new(0) }
+    pub(super) const fn new(keeper: u32, folder: PathBuf) -> Self {
+        Self { keeper, folder }
     }
 
-    /// Later processes see the real files again.
-    pub(super) fn forget_changes(&self) {
-        self.deploys.fetch_add(1, Ordering::Relaxed);
+    /// Later processes see the real files again, on whichever node they start.
+    pub(super) fn forget_changes(&self) -> io::Result<()> {
+        fs::create_dir(self.layers(self.deploys() + 1))
     }
 
     pub(super) fn flags(&self) -> [OsString; 3] {
-        let layers = self.folder.join(self.deploys.load(Ordering::Relaxed).to_string());
+        let layers = self.layers(self.deploys());
         [format!("--sandbox={}", self.keeper).into(), "--sandbox-layers".into(), layers.into()]
+    }
+
+    /// The folders count the deploys, because several nodes may share the sandbox.
+    fn deploys(&self) -> usize {
+        (1..).take_while(|deploy| self.layers(*deploy).exists()).count()
+    }
+
+    fn layers(&self, deploy: usize) -> PathBuf {
+        self.folder.join(deploy.to_string())
     }
 }
 

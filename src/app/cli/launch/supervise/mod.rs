@@ -17,23 +17,21 @@ mod tree;
 pub(in crate::app::cli) use output::flush_bot_output;
 pub(super) use reports::RunningReports;
 pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
+pub(in crate::app::cli) use terminal::{TerminalUse, is_in_background};
 
 use std::{ffi::OsStr, io, net::SocketAddr};
 
 use futures_util::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 use super::{BotCommand, silence};
 use crate::app::cli::CommandFailure;
 use crate::app::supervisor::{
-    CopyOptions, LaunchedProcess, Launcher, ProcessStart, ProcessUsage, SupervisedBot, Supervisor,
-    SupervisorError,
+    LaunchedProcess, Launcher, ProcessStart, ProcessUsage, SupervisorError,
 };
 use apolo_base::config::{BOT_URL_VARIABLE, Environment};
 use apolo_base::log::warn;
 use apolo_base::model::BotShard;
 use output::OutputCapture;
-use terminal::TerminalUse;
 use tree::ProcessGroup;
 
 impl Launcher for BotCommand {
@@ -41,7 +39,7 @@ impl Launcher for BotCommand {
         let ProcessStart { id, shard, node } = start;
         let mut told = vec![("APOLO_START_ID", id.0.to_string().into())];
         if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
-            let url = node.and_then(|node| node.websocket_url(id));
+            let url = node.websocket_url(id);
             told.extend(url.map(|url| (BOT_URL_VARIABLE, url.into())));
         }
         if let Some(BotShard { index, total }) = shard {
@@ -57,22 +55,22 @@ impl Launcher for BotCommand {
         let mut process = self.process_with(&["--own-session"], told);
         let reads_input = shard.is_none_or(|shard| shard.index == 0);
         let terminal = if reads_input { TerminalUse::begin() } else { None };
-        let capture = node.and_then(|node| {
-            let unkept =
-                |error: &io::Error| warn!(%error, "`apolo logs` will lack this process's output");
-            Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
-        });
+        let capture = OutputCapture::of(&mut process)
+            .inspect_err(|error| warn!(%error, "`apolo logs` will lack this process's output"));
         let mut group = ProcessGroup::start(process, reads_input, terminal, reports)?;
         self.commits.note(group.id(), super::bot_folder());
-        if let Some((capture, output)) = capture {
-            group.output = capture.start(output, group.id(), shard.map(|shard| shard.index))?;
+        if let Ok(capture) = capture {
+            let bot_shard = shard.map(|shard| shard.index);
+            group.output = capture.start(&node.output, group.id(), bot_shard)?;
         }
         Ok(Box::new(group))
     }
 
     fn note_deploy(&self) {
-        if let Some(sandbox) = &self.sandbox {
-            sandbox.forget_changes();
+        if let Some(sandbox) = &self.sandbox
+            && let Err(error) = sandbox.forget_changes()
+        {
+            warn!(%error, "the bot's earlier changes to its files stay, and may hide your edits");
         }
     }
 
@@ -114,45 +112,4 @@ impl From<SupervisorError> for CommandFailure {
             SupervisorError::Node(error) => (*error).into(),
         }
     }
-}
-
-/// Runs `nodes` to their end, and the bot until then, or until its [`Supervisor::last_call`]. If the bot ends for good,
-/// `stop` is cancelled. `started` gets the bot, and a `runner` shows it to its node.
-#[cfg(feature = "simulator")]
-pub(in crate::app::cli) async fn beside<T>(
-    bot: Option<Supervisor>,
-    runner: Option<crate::app::supervisor::CopyRunner>,
-    started: &std::sync::OnceLock<SupervisedBot>,
-    stop: &CancellationToken,
-    nodes: impl Future<Output = Result<T, CommandFailure>>,
-) -> Result<T, CommandFailure> {
-    let Some(bot) = bot else { return nodes.await };
-    let signals = catch_bot_signals(stop)?;
-    let open_ports = bot.last_call.keep_ports_open();
-    let bot = bot.clone().with_signals(signals.clone());
-    let nodes = async {
-        let _ended = bot.last_call.begun.drop_guard_ref();
-        nodes.await
-    };
-    let running = async {
-        let _ended = (stop.drop_guard_ref(), open_ports);
-        // The chat and `apolo deploy` deploy, so SIGHUP ends the run.
-        let hangup = async {
-            signals.deploy.notified().await;
-            if !is_under_nohup() {
-                stop.cancel();
-            }
-        };
-        let started = started.get_or_init(|| bot.start(CopyOptions::default()));
-        // The runner holds the node's store open, so it ends with the bot.
-        let adopt = async move {
-            if let Some(runner) = runner {
-                Box::pin(runner.adopt(started)).await;
-            }
-        };
-        started.run_until(&bot.last_call.begun, async { tokio::join!(hangup, adopt).0 }).await
-    };
-    let (nodes, bot) = tokio::join!(nodes, Box::pin(running));
-    bot?;
-    nodes
 }

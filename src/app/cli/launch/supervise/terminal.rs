@@ -28,7 +28,7 @@ const MODES_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 /// A process saves the modes at its start, and restores them at its end. In a deploy two overlap, so the new one would
 /// save the old one's modes, and the old one would undo the new one's.
 #[derive(Debug)]
-pub(super) struct TerminalUse {
+pub(in crate::app::cli) struct TerminalUse {
     /// The modes without the bot. All its processes share them.
     original: Arc<Termios>,
     /// Those that the other process of a deploy needs after this one's end.
@@ -37,7 +37,7 @@ pub(super) struct TerminalUse {
 
 impl TerminalUse {
     /// Prepares the terminal for a new process. `None` if it will not read from one.
-    pub(super) fn begin() -> Option<Self> {
+    pub(in crate::app::cli) fn begin() -> Option<Self> {
         static ORIGINAL: Mutex<Weak<Termios>> = Mutex::new(Weak::new());
         let present = tcgetattr(io::stdin()).ok()?;
         if is_in_background(io::stdin()) {

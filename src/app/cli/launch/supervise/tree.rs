@@ -14,11 +14,11 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use tokio::process::{Child, Command};
 
 use super::{
+    TerminalUse, is_in_background,
     output::PassedOutput,
     recipients::{Recipients, groups_of_bot},
     reports::ProcessReports,
     signals::bot_groups,
-    terminal::{TerminalUse, is_in_background},
 };
 use crate::app::cli::tether::GroupTether;
 use crate::app::supervisor::{LaunchedProcess, ReportReader, StopSignal};
