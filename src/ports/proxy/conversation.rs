@@ -52,7 +52,7 @@ impl<'a> GatewayConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
     pub(super) async fn serve(gateway: &'a GatewayPort, socket: Socket, accepted: Accepted<'a>) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
-        let dispatched = accepted.start.and_then(|_| DispatchFile::create());
+        let dispatched = accepted.start.and_then(|_| gateway.supervised.create_dispatch_file());
         let mut connection = Self {
             gateway,
             socket,

@@ -3,9 +3,15 @@
 //! Pings are too rare for that, and a blocked process sends nothing. So HELLO names a file, to which the script writes
 //! each event's sequence number before its handlers run. Only a process on this machine gets one.
 
-use std::{fs::File, os::unix::fs::FileExt as _};
+use std::{
+    fs::File,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+};
 
 use tempfile::{NamedTempFile, TempPath};
+
+use super::SupervisedConnections;
 
 /// The scripts open no file with another name.
 const PREFIX: &str = "apolo-dispatched-";
@@ -17,14 +23,23 @@ pub(in crate::proxy) struct DispatchFile {
     name: Option<TempPath>,
 }
 
-impl DispatchFile {
-    /// Prefers memory, so that a slow disk does not hold up the bot.
-    pub(in crate::proxy) fn create() -> Option<Self> {
-        let file = NamedTempFile::with_prefix_in(PREFIX, "/dev/shm");
-        let (file, name) = file.or_else(|_| NamedTempFile::with_prefix(PREFIX)).ok()?.into_parts();
-        Some(Self { file, name: Some(name) })
+impl SupervisedConnections {
+    /// Puts the dispatch files into this folder, for a bot in a sandbox, which has its own `/dev/shm` and `/tmp`.
+    pub fn keep_dispatch_files_in(&self, folder: &Path) {
+        self.dispatch_folder.get_or_init(|| folder.into());
     }
 
+    /// Prefers memory, so that a slow disk does not hold up the bot.
+    pub(in crate::proxy) fn create_dispatch_file(&self) -> Option<DispatchFile> {
+        let folder =
+            self.dispatch_folder.get().map_or_else(|| Path::new("/dev/shm"), PathBuf::as_path);
+        let file = NamedTempFile::with_prefix_in(PREFIX, folder);
+        let (file, name) = file.or_else(|_| NamedTempFile::with_prefix(PREFIX)).ok()?.into_parts();
+        Some(DispatchFile { file, name: Some(name) })
+    }
+}
+
+impl DispatchFile {
     pub(in crate::proxy) fn name(&self) -> Option<&str> {
         self.name.as_ref()?.to_str()
     }

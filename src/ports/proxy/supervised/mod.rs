@@ -37,8 +37,9 @@ pub use waiting::WithheldCommands;
 
 use std::{
     collections::BTreeSet,
+    path::PathBuf,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -71,6 +72,8 @@ pub struct SupervisedConnections {
     /// When a process has last got no READY, because no node reaches Discord.
     ready_withheld_at: Arc<Mutex<Option<Instant>>>,
     waiting: Arc<waiting::WaitingRisks>,
+    /// Set if the bot does not see the usual places of the dispatch files.
+    dispatch_folder: Arc<OnceLock<PathBuf>>,
 }
 
 /// While this value exists, a start gets no claim on a bot shard. A field that is `None` stands for all shards or starts.

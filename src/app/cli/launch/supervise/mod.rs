@@ -50,6 +50,9 @@ impl Launcher for BotCommand {
                 ("APOLO_BOT_SHARD", format!("{index}/{total}").into()),
             ]);
         }
+        if self.sandbox.is_some() {
+            node.connections.keep_dispatch_files_in(self.reports.path());
+        }
         let reports = self.processes.add().ok();
         told.extend(reports.as_ref().map(|folder| ("APOLO_PROCESS_REPORTS", folder.path().into())));
         let mut process = self.process_with(&["--own-session"], told);
