@@ -256,12 +256,13 @@ for (const nodes of [1, 3]) {
 
 const MAY_HANG = ['sh', '-c', 'if [ -e broken ]; then exec sleep 600; fi; exec "$@"', 'sh', ...BOTS['discord.js']];
 chatTest('page: a deploy of code that never logs in fails', ['--nodes=3', '--shards=1', '--', ...MAY_HANG], async (chat) => {
-  await chat.until(() => chat.said.includes('\ncopied '));
-  await chat.ask('!pid');
+  // Only a good start shows how long a login may take.
+  await chat.page.locator('#deploy-bot').click();
+  await chat.sees('the deploy is done', '.note');
   writeFileSync(join(chat.folder, 'broken'), '');
 
   await chat.page.locator('#deploy-bot').click();
 
   await chat.sees('has not logged in', '.note');
-  assert.ok(!(await chat.texts('.note')).some((note) => note.includes('the deploy is done')));
+  assert.equal((await chat.texts('.note')).filter((note) => note.includes('the deploy is done')).length, 1);
 });

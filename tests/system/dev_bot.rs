@@ -46,7 +46,8 @@ fn parent_of(process: Pid) -> Pid {
 async fn type_in_chat(dev: &Launched, content: &str) {
     let line = dev.reported("chat").remove(0);
     let url = line.split_whitespace().next().unwrap().replace("/chat", "/say");
-    let turn = json!({ "content": content, "wait_ms": 0 }).to_string();
+    // With any time for an answer, the simulator first waits until `dev` has seen the bot.
+    let turn = json!({ "content": content, "wait_ms": 1 }).to_string();
     reqwest::Client::new().post(url).body(turn).send().await.unwrap().error_for_status().unwrap();
 }
 
@@ -71,6 +72,7 @@ async fn commands_in_its_folder_deploy_the_bot_and_show_its_output() {
     assert_eq!(dev.status().await, Some(0));
     has_ended(second).await;
     assert_eq!(dev.reported("found"), ["first", "edited"]);
+    assert_eq!(dev.reported("warning:"), [""; 0]);
     assert_eq!(fs::read_to_string(settings).unwrap(), "edited");
 }
 

@@ -48,12 +48,13 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     if !peer.is_empty() {
         flags = flags.or("peers", peer.join(","));
     }
-    let mut config = configure(flags)?;
     // `apolo dev` has warned already, and shows its nodes' output.
     let warns = !bot.dev.dev;
-    if warns {
-        warn_of_misplaced_settings(&config);
-    }
+    let mut config = if warns {
+        configure(flags).inspect(warn_of_misplaced_settings)?
+    } else {
+        load(&flags.sources(Environment::of_process())?)?.config
+    };
     config.check_holding(bot.is_placed)?;
     if config.peers.is_empty() && config.discover.is_none() && config.expect > 1 {
         return Err(CommandFailure::usage("no other nodes are named: neither PEER nor --discover was given")

@@ -173,7 +173,8 @@ impl Panel {
         let mut groups = view.consumers.iter().flat_map(|consumers| &consumers.groups);
         self.is_ready = rows.iter().any(|row| row.status == BotShardStatus::Connected)
             || groups.any(|group| group.consumers > 0);
-        self.has_connected |= !rows.is_empty() && !self.has_old_data;
+        self.has_connected |=
+            rows.iter().any(|row| row.status.is_connected() || !self.has_old_data);
         if self.was_ready
             && copies.rows.iter().any(|row| row.status == CopyStatus::Lost)
             && !self.is_ready

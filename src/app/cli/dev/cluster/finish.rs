@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -13,6 +14,7 @@ use super::{
 };
 use crate::app::cli::{
     CommandFailure,
+    client::ApiClient,
     dev::{complaint, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
@@ -39,6 +41,10 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
     };
     let backlog = run.seen.borrow().backlog;
     if run.panel.has_bot() {
+        // The bot may have connected since the last poll.
+        for view in join_all(run.clients.iter().map(ApiClient::view)).await {
+            run.panel.observe(view.ok().as_ref());
+        }
         bot::stop(&run.children).await;
     }
     let draining = Instant::now();
