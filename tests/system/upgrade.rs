@@ -84,7 +84,8 @@ async fn a_cluster_that_was_killed_at_any_old_format_resumes_without_one_member(
     for format in Format::FIRST.0..=newest_earlier_format().await {
         let limit = format!("--format-max={format}");
         let mut nodes = Nodes::launch(quiet_discord(), 3, &[&limit, NO_OLD_PORT]).await;
-        let is_up = async || nodes.are_connected() && format_of(&nodes, 0).await == Some(format);
+        // Until the dead member's guilds have a second copy, the others would spend identifies to fetch them.
+        let is_up = async || nodes.is_whole().await && format_of(&nodes, 0).await == Some(format);
         until("the earlier release runs", is_up).await;
         let built = std::mem::replace(&mut nodes.program, earlier.clone().into());
         let backup = nodes.file(0, "backup").display().to_string();
